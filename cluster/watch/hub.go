@@ -92,6 +92,8 @@ type poller struct {
 	mayHold bool
 	// cancelHeld cancels the last poll that the source was allowed to hold. It is nil before the first.
 	cancelHeld context.CancelFunc
+	// memberLayout is the last layout that the poller has seen the node in.
+	memberLayout *ring.Layout
 }
 
 // pendingPoll is a poll that is about to be sent.
@@ -100,6 +102,10 @@ type pendingPoll struct {
 	cancel      context.CancelFunc
 	request     *pollRequest
 	ringVersion uint64
+
+	// nodeHasLeft means that the poll reads the rest of a former member's log. The new owners do not report
+	// the writes that were transferred to them.
+	nodeHasLeft bool
 }
 
 // New returns a hub. Polling starts with the first watcher.
@@ -142,7 +148,8 @@ func (h *Hub) startPollers() {
 	// The local poller also does the housekeeping, so it runs even if this node is not a member.
 	self := h.config.Membership.Self()
 	nodes := []ring.NodeID{self}
-	if layout := h.config.Membership.Layout(); layout != nil {
+	layout := h.config.Membership.Layout()
+	if layout != nil {
 		for _, member := range layout.AllMembers() {
 			nodes = append(nodes, member.ID)
 		}
@@ -152,7 +159,7 @@ func (h *Hub) startPollers() {
 		if h.pollers[node] != nil {
 			continue
 		}
-		h.pollers[node] = &poller{}
+		h.pollers[node] = &poller{memberLayout: layout}
 		h.running.Go(func() { h.runPoller(node) })
 	}
 }
@@ -168,8 +175,8 @@ func (h *Hub) interruptPolls() {
 	}
 }
 
-// runPoller polls one node until no bucket is watched, the node has left the ring, or the hub is
-// closed. After a failed poll, the next one asks for the same changes again.
+// runPoller polls one node until no bucket is watched, the hub is closed, or the node has left the ring
+// and its log has been read. After a failed poll, the next one asks for the same changes again.
 func (h *Hub) runPoller(node ring.NodeID) {
 	retry := pacing.Backoff{Initial: minPollInterval, Max: maxRetryDelay}
 	failed := false
@@ -190,9 +197,32 @@ func (h *Hub) runPoller(node ring.NodeID) {
 			retry.Reset()
 			h.applyResponse(node, poll.request, response, sentAt.Add(response.heldFor))
 		}
+		if poll.nodeHasLeft && !response.more {
+			h.stopPolling(node, failed)
+			return
+		}
 		if !response.more {
 			_ = pacing.Sleep(h.ctx, interval-time.Since(sentAt)) // nextPoll notices a closed hub
 		}
+	}
+}
+
+// stopPolling unregisters the poller of a former member. If its last poll has failed, the rest of its
+// log counts as a gap.
+func (h *Hub) stopPolling(node ring.NodeID, lastFailed bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	defer delete(h.pollers, node)
+	if !lastFailed {
+		return
+	}
+	for key, t := range h.topics {
+		cursor := t.cursors[node]
+		if cursor == nil || !t.isStarted() {
+			continue
+		}
+		cursor.lastGap = time.Now()
+		h.resetUnlessGapIsCovered(key, node, cursor.polledAt)
 	}
 }
 
@@ -232,8 +262,7 @@ func (h *Hub) nextPoll(node ring.NodeID, now time.Time, lastFailed bool) *pendin
 		h.startPollers()
 	}
 
-	isIdle := h.closed || len(h.topics) == 0 || layout == nil
-	if isIdle || !(isLocal || layout.IsMember(node) || layout.WillBeMember(node)) {
+	if h.closed || len(h.topics) == 0 || layout == nil {
 		delete(h.pollers, node)
 		return nil
 	}
@@ -255,7 +284,11 @@ func (h *Hub) nextPoll(node ring.NodeID, now time.Time, lastFailed bool) *pendin
 	}
 
 	p := h.pollers[node]
-	if p.mayHold && !lastFailed {
+	nodeHasLeft := !isLocal && !isInRing(layout, node)
+	if !nodeHasLeft {
+		p.memberLayout = layout
+	}
+	if p.mayHold && !lastFailed && !nodeHasLeft {
 		request.hold = maxHold
 		if isLocal {
 			request.hold = housekeepingInterval
@@ -266,7 +299,12 @@ func (h *Hub) nextPoll(node ring.NodeID, now time.Time, lastFailed bool) *pendin
 		p.cancelHeld = cancel
 	}
 	p.mayHold = true
-	return &pendingPoll{ctx: ctx, cancel: cancel, request: request, ringVersion: layout.Version()}
+	return &pendingPoll{ctx: ctx, cancel: cancel, request: request, ringVersion: layout.Version(), nodeHasLeft: nodeHasLeft}
+}
+
+// isInRing reports whether a node is a member, or is joining. layout may be nil.
+func isInRing(layout *ring.Layout, node ring.NodeID) bool {
+	return layout != nil && (layout.IsMember(node) || layout.WillBeMember(node))
 }
 
 // maintainTopics drops the topics that have been unused for the retention period, and checks the
@@ -342,8 +380,22 @@ func (h *Hub) applyResponse(node ring.NodeID, request *pollRequest, response pol
 		switch {
 		case !t.isStarted():
 			t.tryStart(sets)
-		case !changes.complete && !t.othersCoverGap(sets, node, previousPoll):
-			h.resetTopic(t)
+		case !changes.complete:
+			h.resetUnlessGapIsCovered(key, node, previousPoll)
 		}
+	}
+}
+
+// resetUnlessGapIsCovered resets a topic unless other owners report the changes that are missing from a
+// node's log since gapStart. For a former member, those are the owners from before it left. The caller
+// holds mu.
+func (h *Hub) resetUnlessGapIsCovered(key topicKey, node ring.NodeID, gapStart time.Time) {
+	layout := h.config.Membership.Layout()
+	if !isInRing(layout, node) {
+		layout = h.pollers[node].memberLayout
+	}
+	t := h.topics[key]
+	if !t.othersCoverGap(h.readSets(layout, key), node, gapStart) {
+		h.resetTopic(t)
 	}
 }

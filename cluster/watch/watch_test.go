@@ -369,3 +369,49 @@ type defaultBuckets struct{}
 func (defaultBuckets) Resolve(name string) (string, request.Bucket) {
 	return name, request.Bucket{N: 3}
 }
+
+// The owners of a key leave the ring before the hub has read their logs to the end. The new owners get
+// the write by transfer, which no store reports.
+func TestMembersLeaveWithUnreadLogs(t *testing.T) {
+	for name, test := range map[string]struct {
+		unreachable int // of the three former members, after the change
+		wantReset   bool
+		wantKeys    []string
+	}{
+		"all respond":   {unreachable: 0, wantKeys: []string{"x"}},
+		"one is dead":   {unreachable: 1, wantKeys: []string{"x"}},
+		"none responds": {unreachable: 3, wantReset: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var members []ring.Member
+				for _, name := range strings.Split("bcdaef", "") {
+					members = append(members, ring.Member{ID: ring.NodeID(strings.Repeat(name, 32)), Name: name, Weight: 1})
+				}
+				leaving := []ring.NodeID{members[0].ID, members[1].ID, members[2].ID}
+				n := newNodesOf(t, members)
+				before, err := ring.NewLayout("test", 16, members[:3])
+				require.NoError(t, err)
+				changing, err := before.BeginChange(members[3:], nil)
+				require.NoError(t, err)
+				n.layout.Store(changing)
+				h := n.hub()
+				defer h.Close()
+				w := watchPrefix(t, h, "", "")
+				expectChanges(t, "the beginning", w, true)
+
+				n.set(true, false, leaving...)
+				n.change("x", leaving...)
+				time.Sleep(100 * time.Millisecond)
+				n.layout.Store(changing.TargetLayout())
+				n.set(false, false, leaving[test.unreachable:]...)
+				time.Sleep(10 * time.Second)
+				expectChanges(t, "after the change", w, test.wantReset, test.wantKeys...)
+
+				h.mu.Lock()
+				defer h.mu.Unlock()
+				assert.Len(t, h.pollers, 3, "pollers")
+			})
+		})
+	}
+}
