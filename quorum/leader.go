@@ -74,7 +74,14 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 			failed |= 1 << candidate
 		}
 	}
-	return WriteResult{}, f.finalError(ctx)
+
+	e := f.finalError(ctx)
+	if e.Outcome == api.NotApplied && ctx.Err() == nil && c.hasRingAfter(t.layout.Version()) {
+		// The owners that were asked may have given up the key meanwhile.
+		e.Retry = request.RetryWithNewRing
+		e.NewerRing = t.layout.Version() + 1
+	}
+	return WriteResult{}, e
 }
 
 // askToLead asks the owner with the given index, which may be this node, to coordinate the write.

@@ -11,7 +11,8 @@ import (
 	"github.com/rondodb/rondo/quorum/tally"
 )
 
-// errNoQuorum is returned by quorumCall.collectReplies if too many replicas have failed.
+// errNoQuorum is returned by quorumCall.collectReplies if too many replicas have failed, or if one has
+// refused the ring version and this node has since learned a newer one.
 var errNoQuorum = errors.New("too few replicas responded")
 
 // quorumCall asks the replicas of one replica group until enough have responded. It replaces a
@@ -112,7 +113,8 @@ func (q *quorumCall[Reply]) nextReplica(p quorumProgress) int {
 }
 
 // awaitReplyOrHedge waits for one event: it records a reply, or sends a hedged request, or returns
-// the error of ctx. It meets the deadline of ctx, but may notice a cancellation maxCancelDelay late.
+// errNoQuorum or the error of ctx. It meets the deadline of ctx, but may notice a cancellation
+// maxCancelDelay late.
 func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgress, send func(i int), record func(Reply)) error {
 	select {
 	case reply := <-q.replies: // it has arrived already, which saves the timers
@@ -129,6 +131,8 @@ func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgr
 		}
 		overdue = q.hedgeTimer.C
 	}
+
+	ringCheck := q.target.ringConflict(q.results, q.target.allReplicas()).nextRingCheck()
 
 	// Most calls end before their hedge timer fires. Waiting for ctx as well would cost them a second
 	// timer; see package deadline.
@@ -147,6 +151,10 @@ func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgr
 		}
 		if q.shouldHedge(p, next) {
 			send(next)
+		}
+	case <-ringCheck:
+		if q.c.hasRingAfter(q.target.layout.Version()) {
+			return errNoQuorum
 		}
 	case <-ended:
 		return ctx.Err()

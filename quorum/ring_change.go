@@ -34,6 +34,25 @@ type ringConflict struct {
 	newer uint64 // the newest version that a replica reported; 0 if the replicas are the ones behind
 }
 
+// isBehind reports whether a replica has a newer ring than the attempt.
+func (r ringConflict) isBehind() bool { return r.newer > r.used }
+
+// nextRingCheck returns a channel that tells an attempt when to call Coordinator.hasRingAfter, or nil
+// unless a replica has a newer ring. An attempt that a replica has refused may depend on one that
+// hangs. It should then start over under the newer ring, instead of waiting until its deadline.
+func (r ringConflict) nextRingCheck() <-chan time.Time {
+	if !r.isBehind() {
+		return nil
+	}
+	return time.After(maxRingDelay)
+}
+
+// hasRingAfter reports whether this node knows a ring that is newer than the given version.
+func (c *Coordinator) hasRingAfter(version uint64) bool {
+	layout := c.config.Membership.Layout()
+	return layout != nil && layout.Version() > version
+}
+
 // ringConflict reports whether one of the given replicas refused a request as stale.
 func (t *target) ringConflict(results []replicaResult, among tally.Set) ringConflict {
 	conflict := ringConflict{used: t.layout.Version()}
@@ -78,12 +97,8 @@ type ringWait struct {
 // delay to catch up. It returns false if ringWaitTimeout or ctx ends first.
 func (c *Coordinator) awaitRingConvergence(ctx context.Context, wait *ringWait, conflict ringConflict) bool {
 	c.config.Observer.Event(EventStaleLayout, 1)
-	isBehind := conflict.newer > conflict.used
-	hasNewerRing := func() bool {
-		layout := c.config.Membership.Layout()
-		return layout != nil && layout.Version() > conflict.used
-	}
-	if isBehind && hasNewerRing() {
+	isBehind := conflict.isBehind()
+	if isBehind && c.hasRingAfter(conflict.used) {
 		return true
 	}
 
@@ -99,7 +114,7 @@ func (c *Coordinator) awaitRingConvergence(ctx context.Context, wait *ringWait, 
 			return false
 		}
 		wait.delay = min(2*wait.delay, maxRingDelay)
-		if !isBehind || hasNewerRing() {
+		if !isBehind || c.hasRingAfter(conflict.used) {
 			return true
 		}
 	}

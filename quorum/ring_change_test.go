@@ -373,12 +373,7 @@ func TestFormerOwnersDoNotCountInAQuorum(t *testing.T) {
 				c := newCluster(t, 5)
 				defer c.close()
 				change := c.turn(c.ids[:3], c.ids)
-				for i, layout := range change {
-					settings := request.Bucket{N: 3, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Linearizable: linearizable}
-					var err error
-					change[i], err = layout.WithBucketSettings(bucket.Encode(map[string]bucket.Entry{"b": {Settings: settings}}))
-					require.NoError(t, err)
-				}
+				change = withQuorumBucket(t, change, 3, linearizable)
 				key, formerOwners := keyWithTwoNewOwners(t, c, change[1])
 				newOwners := []*memNode{c.node(4), c.node(5)}
 
@@ -414,6 +409,114 @@ func TestFormerOwnersDoNotCountInAQuorum(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The ring {1,2,3} becomes {2,3,4}. Node 1 already refuses, and node 3 hangs. Only the new ring has a
+// quorum then, so an operation must start over instead of waiting for node 3.
+func TestRefusedOperationsDoNotWaitForAnOwnerThatHangs(t *testing.T) {
+	get := func(t *testing.T, n *memNode, key ring.Key) error {
+		_, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
+		return err
+	}
+	put := func(t *testing.T, n *memNode, key ring.Key) error {
+		_, err := n.coordinator.Put(t.Context(), key, text("v"), WriteOptions{EmptyContext: true})
+		return err
+	}
+	for name, test := range map[string]struct {
+		linearizable bool
+		operation    func(*testing.T, *memNode, ring.Key) error
+	}{
+		"get":              {operation: get},
+		"linearizable get": {operation: get, linearizable: true},
+		"put":              {operation: put},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, change, key := turned(t, 4, 2, 3, 4)
+				defer c.close()
+				change = withQuorumBucket(t, change, 3, test.linearizable)
+				c.setFates(func(_, to ring.NodeID, _ string) fate { return fate{dropRequest: to == c.node(3).id} })
+				c.adopt(change[2])
+				c.adopt(change[3], c.node(1))
+				time.AfterFunc(150*time.Millisecond, func() { c.adopt(change[3]) })
+
+				start := time.Now()
+				require.NoError(t, test.operation(t, c.node(2), key))
+				assert.Less(t, time.Since(start), time.Second, "latency")
+			})
+		})
+	}
+}
+
+// A replica that learns a new ring version while it syncs a promise still gives that promise, if it
+// remains an owner.
+func TestPromiseOutlastsARingVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 4, 2, 3, 4)
+		defer c.close()
+		stays := c.node(2)
+		stays.coordinator.store.Local = turningStore{stays.store, func() { c.adopt(change[1]) }}
+
+		version := change[0].Version()
+		promise := register.Promise{Ballot: register.FirstBallot(version), Leader: c.node(3).id}
+		response, err := stays.coordinator.Replica().Prepare(version, &replica.PrepareRequest{Promise: promise, Key: key})
+		require.NoError(t, err)
+		assert.Equal(t, promise, response.Promise)
+	})
+}
+
+// The only owner of a register gives it up during a write. The write goes to the new owner.
+func TestLeaderLeavesWhileItPrepares(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 6, 4, 5, 6)
+		defer c.close()
+		change = withQuorumBucket(t, change, 1, true)
+		joint := change[2]
+		c.adopt(joint)
+		leader := c.nodes[joint.Owners(joint.Partition(key.Token), 1)[0]]
+		leader.coordinator.store.Local = turningStore{leader.store, func() { c.adopt(change[3]) }}
+
+		got, err := leader.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+		require.NoError(t, err)
+		assert.Equal(t, change[3].Version(), got.Receipt.Ring)
+	})
+}
+
+// A read from the joint phase reaches a former owner that is already regaining the key in the next
+// ring change. The read is repeated under that ring.
+func TestReadAtAnOwnerThatRegainsTheKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 6, 4, 5, 6)
+		defer c.close()
+		change = withQuorumBucket(t, change, 1, false)
+		partition := change[0].Partition(key.Token)
+		formerOwner := c.nodes[change[0].Owners(partition, 1)[0]]
+		owner := c.nodes[change[3].Owners(partition, 1)[0]]
+		mustMerge(t, owner, key, sample("a"))
+		member, _ := c.layout.Member(formerOwner.id)
+		regaining, err := change[3].BeginChange([]ring.Member{member}, nil)
+		require.NoError(t, err)
+		formerOwner.store.set(func() { formerOwner.store.silent[ring.ReplicaGroup{Partition: partition, N: 1}] = true })
+		c.adopt(regaining)
+		c.adopt(change[2], owner)
+		time.AfterFunc(50*time.Millisecond, func() { c.adopt(regaining) })
+
+		got, err := owner.coordinator.Get(t.Context(), key, ReadOptions{})
+		require.NoError(t, err)
+		assert.Equal(t, values(sample("a")), values(got.Object))
+	})
+}
+
+// withQuorumBucket returns the layouts of a ring change with settings for bucket "b".
+func withQuorumBucket(t *testing.T, change [4]*ring.Layout, n int, linearizable bool) [4]*ring.Layout {
+	t.Helper()
+	settings := request.Bucket{N: n, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Linearizable: linearizable}
+	for i, layout := range change {
+		var err error
+		change[i], err = layout.WithBucketSettings(bucket.Encode(map[string]bucket.Entry{"b": {Settings: settings}}))
+		require.NoError(t, err)
+	}
+	return change
 }
 
 // keyWithTwoNewOwners returns a key of bucket "b" for which a ring change replaces two owners, and

@@ -239,10 +239,10 @@ func (w *write) awaitReplication(ctx context.Context, f *fanOut) (roundResult, *
 		f.drainReplies()
 		f.storeHints(ctx)
 		w.object = f.object
-		if f.tally.Verdict() != tally.Lost || f.isPreemptedProposal() || ctx.Err() != nil {
+		if f.tally.Verdict() == tally.Won || f.isPreemptedProposal() || ctx.Err() != nil {
 			return ringConflict{}
 		}
-		return f.target.ringConflict(f.results, f.tally.CountedReplicas()&^f.tally.Acked)
+		return f.ringConflict()
 	})
 
 	switch {
@@ -258,13 +258,19 @@ func (w *write) awaitReplication(ctx context.Context, f *fanOut) (roundResult, *
 	return roundResult{}, f.quorumError(ctx.Err())
 }
 
-// awaitReplies records replies until the round is decided or ctx ends. It returns an error only if
-// the local update failed, or did not finish in time.
+// ringConflict reports whether a replica of the quorum has refused the round as stale.
+func (f *fanOut) ringConflict() ringConflict {
+	return f.target.ringConflict(f.results, f.tally.CountedReplicas()&^f.tally.Acked)
+}
+
+// awaitReplies records replies until the round is decided, ctx ends, or the round should be repeated
+// under a newer ring. It returns an error only if the local update failed, or did not finish in time.
 func (w *write) awaitReplies(ctx context.Context, f *fanOut) *request.Error {
 	deadline, _ := ctx.Deadline()
 	halfTime := w.c.startTimer(time.Until(deadline) / 2)
 	defer w.c.stopTimer(halfTime)
 
+	var ringCheck <-chan time.Time
 	for !f.isDecided() {
 		select {
 		case reply := <-f.replies:
@@ -274,6 +280,15 @@ func (w *write) awaitReplies(ctx context.Context, f *fanOut) *request.Error {
 			if f.needHint != 0 {
 				f.storeHints(ctx)
 			}
+			if f.refusedAsStale {
+				ringCheck = f.ringConflict().nextRingCheck()
+			}
+
+		case <-ringCheck:
+			if w.c.hasRingAfter(f.target.layout.Version()) {
+				return nil
+			}
+			ringCheck = f.ringConflict().nextRingCheck()
 
 		case <-halfTime.C:
 			// If the store has not even started, leave the other half of the time to another owner.

@@ -54,8 +54,9 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 	if err != nil {
 		return response, err
 	}
-	if r.ringChanged(own, ringVersion) { // this node may have dropped the key since it was admitted
-		return PrepareResponse{}, r.belowFloorError()
+	if r.ringChanged(own, ringVersion) {
+		// This node may have dropped the key since it admitted the request. Repeating a promise is harmless.
+		return r.Prepare(ringVersion, req)
 	}
 	if len(encoded) == 0 {
 		return response, nil

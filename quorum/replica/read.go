@@ -100,7 +100,12 @@ func (r *Replica) admitRead(ringVersion uint64, key ring.Key) (*ring.Layout, rin
 	if err != nil {
 		return nil, ring.ReplicaGroup{}, err
 	}
-	return own, group, r.store.CheckRecovered(group)
+	err = r.store.CheckRecovered(group)
+	if err != nil && !own.Owns(r.config.Membership.Self(), group.Partition, group.N) && ringVersion < own.Version() {
+		// Under the newer ring, the coordinator may not need this pending owner.
+		return nil, ring.ReplicaGroup{}, StaleRingError(own)
+	}
+	return own, group, err
 }
 
 func (r *Replica) checkReadable() error {
