@@ -92,19 +92,16 @@ type poller struct {
 	mayHold bool
 	// cancelHeld cancels the last poll that the source was allowed to hold. It is nil before the first.
 	cancelHeld context.CancelFunc
-	// memberLayout is the last layout that the poller has seen the node in.
-	memberLayout *ring.Layout
 }
 
 // pendingPoll is a poll that is about to be sent.
 type pendingPoll struct {
-	ctx         context.Context
-	cancel      context.CancelFunc
-	request     *pollRequest
-	ringVersion uint64
+	ctx     context.Context
+	cancel  context.CancelFunc
+	request *pollRequest
+	layout  *ring.Layout
 
-	// nodeHasLeft means that the poll reads the rest of a former member's log. The new owners do not report
-	// the writes that were transferred to them.
+	// nodeHasLeft means that the poll reads the rest of a former member's log.
 	nodeHasLeft bool
 }
 
@@ -148,8 +145,7 @@ func (h *Hub) startPollers() {
 	// The local poller also does the housekeeping, so it runs even if this node is not a member.
 	self := h.config.Membership.Self()
 	nodes := []ring.NodeID{self}
-	layout := h.config.Membership.Layout()
-	if layout != nil {
+	if layout := h.config.Membership.Layout(); layout != nil {
 		for _, member := range layout.AllMembers() {
 			nodes = append(nodes, member.ID)
 		}
@@ -159,7 +155,7 @@ func (h *Hub) startPollers() {
 		if h.pollers[node] != nil {
 			continue
 		}
-		h.pollers[node] = &poller{memberLayout: layout}
+		h.pollers[node] = &poller{}
 		h.running.Go(func() { h.runPoller(node) })
 	}
 }
@@ -195,10 +191,10 @@ func (h *Hub) runPoller(node ring.NodeID) {
 			interval = retry.Next()
 		} else {
 			retry.Reset()
-			h.applyResponse(node, poll.request, response, sentAt.Add(response.heldFor))
+			h.applyResponse(node, poll, response, sentAt.Add(response.heldFor))
 		}
 		if poll.nodeHasLeft && !response.more {
-			h.stopPolling(node, failed)
+			h.forgetFormerMember(node, failed)
 			return
 		}
 		if !response.more {
@@ -207,22 +203,22 @@ func (h *Hub) runPoller(node ring.NodeID) {
 	}
 }
 
-// stopPolling unregisters the poller of a former member. If its last poll has failed, the rest of its
-// log counts as a gap.
-func (h *Hub) stopPolling(node ring.NodeID, lastFailed bool) {
+// forgetFormerMember unregisters the poller of a node that has left the ring. If the hub could not read
+// the rest of the node's log, that counts as a gap.
+func (h *Hub) forgetFormerMember(node ring.NodeID, hasUnreadLog bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	defer delete(h.pollers, node)
-	if !lastFailed {
-		return
-	}
+	delete(h.pollers, node)
 	for key, t := range h.topics {
 		cursor := t.cursors[node]
-		if cursor == nil || !t.isStarted() {
+		if cursor == nil {
 			continue
 		}
-		cursor.lastGap = time.Now()
-		h.resetUnlessGapIsCovered(key, node, cursor.polledAt)
+		if hasUnreadLog && t.isStarted() && !h.closed {
+			cursor.lastGap = time.Now()
+			h.resetUnlessGapIsCovered(key, node, *cursor)
+		}
+		cursor.layout = nil // the cursor stays to judge the gaps of other nodes, but should not retain a layout
 	}
 }
 
@@ -232,7 +228,7 @@ func (h *Hub) send(node ring.NodeID, poll *pendingPoll) (pollResponse, error) {
 	if node == h.config.Membership.Self() {
 		return h.config.Source.poll(poll.ctx, node, request), nil
 	}
-	encoded, err := h.config.Peers.Call(poll.ctx, node, poll.ringVersion, peer.OpChanges, wire.Marshal([]byte{wireVersion}, request))
+	encoded, err := h.config.Peers.Call(poll.ctx, node, poll.layout.Version(), peer.OpChanges, wire.Marshal([]byte{wireVersion}, request))
 	if err != nil {
 		return pollResponse{}, err
 	}
@@ -274,6 +270,9 @@ func (h *Hub) nextPoll(node ring.NodeID, now time.Time, lastFailed bool) *pendin
 			cursor = &logCursor{polledAt: now, heardAt: now}
 			t.cursors[node] = cursor
 		}
+		if cursor.layout == nil {
+			cursor.layout = layout
+		}
 		request.buckets = append(request.buckets, logPosition{
 			bucket:   key.bucket,
 			scope:    key.scope,
@@ -284,10 +283,7 @@ func (h *Hub) nextPoll(node ring.NodeID, now time.Time, lastFailed bool) *pendin
 	}
 
 	p := h.pollers[node]
-	nodeHasLeft := !isLocal && !isInRing(layout, node)
-	if !nodeHasLeft {
-		p.memberLayout = layout
-	}
+	nodeHasLeft := !isLocal && !layout.IsMember(node) && !layout.WillBeMember(node)
 	if p.mayHold && !lastFailed && !nodeHasLeft {
 		request.hold = maxHold
 		if isLocal {
@@ -299,12 +295,7 @@ func (h *Hub) nextPoll(node ring.NodeID, now time.Time, lastFailed bool) *pendin
 		p.cancelHeld = cancel
 	}
 	p.mayHold = true
-	return &pendingPoll{ctx: ctx, cancel: cancel, request: request, ringVersion: layout.Version(), nodeHasLeft: nodeHasLeft}
-}
-
-// isInRing reports whether a node is a member, or is joining. layout may be nil.
-func isInRing(layout *ring.Layout, node ring.NodeID) bool {
-	return layout != nil && (layout.IsMember(node) || layout.WillBeMember(node))
+	return &pendingPoll{ctx: ctx, cancel: cancel, request: request, layout: layout, nodeHasLeft: nodeHasLeft}
 }
 
 // maintainTopics drops the topics that have been unused for the retention period, and checks the
@@ -352,11 +343,11 @@ func (h *Hub) resetTopic(t *topic) {
 // applyResponse notifies the watchers of the keys in a node's response, and advances the cursors. It
 // resets a topic if the node's log has a gap that the other owners do not make up for. The node has read
 // its logs at readAt or later.
-func (h *Hub) applyResponse(node ring.NodeID, request *pollRequest, response pollResponse, readAt time.Time) {
+func (h *Hub) applyResponse(node ring.NodeID, poll *pendingPoll, response pollResponse, readAt time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	layout := h.config.Membership.Layout()
-	for i, requested := range request.buckets {
+	for i, requested := range poll.request.buckets {
 		key := topicKey{bucket: requested.bucket, scope: requested.scope}
 		t := h.topics[key]
 		if t == nil || t.cursors[node] == nil || t.cursors[node].logID != requested.logID {
@@ -367,7 +358,10 @@ func (h *Hub) applyResponse(node ring.NodeID, request *pollRequest, response pol
 		for _, changed := range changes.keys {
 			t.publish(changed, maxLogBytes/len(h.topics))
 		}
-		previousPoll := t.cursors[node].polledAt
+		previous := *t.cursors[node]
+		if !poll.nodeHasLeft && !response.more {
+			t.cursors[node].layout = poll.layout
+		}
 		t.cursors[node].advance(changes, readAt)
 		if requested.logID != 0 && requested.logID != changes.logID {
 			// The node has restarted. Confirm that the other logs are complete up to now, or the next
@@ -381,21 +375,22 @@ func (h *Hub) applyResponse(node ring.NodeID, request *pollRequest, response pol
 		case !t.isStarted():
 			t.tryStart(sets)
 		case !changes.complete:
-			h.resetUnlessGapIsCovered(key, node, previousPoll)
+			h.resetUnlessGapIsCovered(key, node, previous)
 		}
 	}
 }
 
 // resetUnlessGapIsCovered resets a topic unless other owners report the changes that are missing from a
-// node's log since gapStart. For a former member, those are the owners from before it left. The caller
-// holds mu.
-func (h *Hub) resetUnlessGapIsCovered(key topicKey, node ring.NodeID, gapStart time.Time) {
-	layout := h.config.Membership.Layout()
-	if !isInRing(layout, node) {
-		layout = h.pollers[node].memberLayout
-	}
+// node's log after a cursor. The caller holds mu.
+//
+// The owners from the time of the cursor matter as well as the current ones, because new owners do not
+// report the writes that were transferred to them.
+func (h *Hub) resetUnlessGapIsCovered(key topicKey, node ring.NodeID, beforeGap logCursor) {
 	t := h.topics[key]
-	if !t.othersCoverGap(h.readSets(layout, key), node, gapStart) {
+	isCovered := func(layout *ring.Layout) bool {
+		return t.othersCoverGap(h.readSets(layout, key), node, beforeGap.polledAt)
+	}
+	if !isCovered(beforeGap.layout) || !isCovered(h.config.Membership.Layout()) {
 		h.resetTopic(t)
 	}
 }

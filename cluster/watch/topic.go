@@ -62,6 +62,10 @@ type logCursor struct {
 	polledAt time.Time // the last response reflects the log at this time or later; at first, when polling began
 	heardAt  time.Time // when the last response arrived; at first, when polling began
 	lastGap  time.Time // changes up to this time may have been missed
+
+	// layout is the ring under which the member's log was last read to its end, or under which polling
+	// began. It is nil for a former member that is no longer polled.
+	layout *ring.Layout
 }
 
 // advance moves the cursor past a response that was read from the log at readAt or later.

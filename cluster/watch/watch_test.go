@@ -370,29 +370,35 @@ func (defaultBuckets) Resolve(name string) (string, request.Bucket) {
 	return name, request.Bucket{N: 3}
 }
 
-// The owners of a key leave the ring before the hub has read their logs to the end. The new owners get
-// the write by transfer, which no store reports.
-func TestMembersLeaveWithUnreadLogs(t *testing.T) {
+// membersNamed returns one member for each letter.
+func membersNamed(letters string) (members []ring.Member) {
+	for _, name := range strings.Split(letters, "") {
+		members = append(members, ring.Member{ID: ring.NodeID(strings.Repeat(name, 32)), Name: name, Weight: 1})
+	}
+	return members
+}
+
+// The members b, c and d are replaced while the hub cannot reach b and c, which alone have logged a write.
+// The new owners get that write by transfer, which no store reports.
+func TestOwnersChangeWithUnreadLogs(t *testing.T) {
 	for name, test := range map[string]struct {
-		unreachable int // of the three former members, after the change
+		newMembers  string
+		reconnected []ring.NodeID // at the end of the change
+		restarted   []ring.NodeID // some seconds later
 		wantReset   bool
 		wantKeys    []string
 	}{
-		"all respond":   {unreachable: 0, wantKeys: []string{"x"}},
-		"one is dead":   {unreachable: 1, wantKeys: []string{"x"}},
-		"none responds": {unreachable: 3, wantReset: true},
+		"both leave and respond":           {newMembers: "aef", reconnected: []ring.NodeID{b, c}, wantKeys: []string{"x"}},
+		"both leave, and one responds":     {newMembers: "aef", reconnected: []ring.NodeID{c}, wantKeys: []string{"x"}},
+		"both leave, and none responds":    {newMembers: "aef", wantReset: true},
+		"one leaves, and one is restarted": {newMembers: "ace", restarted: []ring.NodeID{c}, wantReset: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var members []ring.Member
-				for _, name := range strings.Split("bcdaef", "") {
-					members = append(members, ring.Member{ID: ring.NodeID(strings.Repeat(name, 32)), Name: name, Weight: 1})
-				}
-				leaving := []ring.NodeID{members[0].ID, members[1].ID, members[2].ID}
-				n := newNodesOf(t, members)
-				before, err := ring.NewLayout("test", 16, members[:3])
+				n := newNodesOf(t, membersNamed("abcdef"))
+				before, err := ring.NewLayout("test", 16, membersNamed("bcd"))
 				require.NoError(t, err)
-				changing, err := before.BeginChange(members[3:], nil)
+				changing, err := before.BeginChange(membersNamed(test.newMembers), nil)
 				require.NoError(t, err)
 				n.layout.Store(changing)
 				h := n.hub()
@@ -400,18 +406,41 @@ func TestMembersLeaveWithUnreadLogs(t *testing.T) {
 				w := watchPrefix(t, h, "", "")
 				expectChanges(t, "the beginning", w, true)
 
-				n.set(true, false, leaving...)
-				n.change("x", leaving...)
+				n.set(true, false, b, c)
+				n.change("x", b, c)
 				time.Sleep(100 * time.Millisecond)
 				n.layout.Store(changing.TargetLayout())
-				n.set(false, false, leaving[test.unreachable:]...)
-				time.Sleep(10 * time.Second)
+				n.set(false, false, test.reconnected...)
+				time.Sleep(5 * time.Second)
+				n.set(false, true, test.restarted...)
 				expectChanges(t, "after the change", w, test.wantReset, test.wantKeys...)
 
 				h.mu.Lock()
 				defer h.mu.Unlock()
-				assert.Len(t, h.pollers, 3, "pollers")
+				assert.Len(t, h.pollers, len(test.newMembers), "pollers")
 			})
 		})
 	}
+}
+
+// A watch that begins after members have left does not depend on their logs.
+func TestNewWatchIgnoresFormerMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := membersNamed("abcde")
+		n := newNodesOf(t, members)
+		changing, err := n.Layout().BeginChange(members[:3], nil)
+		require.NoError(t, err)
+		n.layout.Store(changing)
+		h := n.hub()
+		defer h.Close()
+		_, err = h.WatchPrefix(t.Context(), "other", "", "", AllPrimaries) // starts the pollers
+		require.NoError(t, err)
+		time.Sleep(3 * time.Second)
+
+		n.layout.Store(changing.TargetLayout())
+		n.set(true, false, members[3].ID, members[4].ID)
+		w := watchPrefix(t, h, "", "")
+		w.TakeChanges() // the reset with which every watch begins
+		expectChanges(t, "after the last polls have failed", w, false)
+	})
 }
