@@ -18,9 +18,9 @@ const (
 	// explainTimeout bounds how long Explain waits for the replicas.
 	explainTimeout = 2 * time.Second
 
-	// explainedFallbacks is how many nodes after the owners in the preference list Explain lists even
+	// alwaysListedFallbacks is how many nodes after the owners in the preference list Explain lists even
 	// if they hold no hint.
-	explainedFallbacks = 2
+	alwaysListedFallbacks = 2
 )
 
 // Explanation shows where a key is placed, and what each of its replicas stores.
@@ -44,9 +44,9 @@ type ReplicaState struct {
 }
 
 // Explain asks the replicas of a key what each of them stores, without repairing anything. It lists
-// every owner and pending owner, and the next two nodes of the preference list. Nodes further down
-// are listed only if they hold a hint. A replica that does not respond is part of the result, and not
-// an error.
+// every owner and pending owner, and the next alwaysListedFallbacks nodes of the preference list.
+// Nodes further down are listed only if they hold a hint. A replica that does not respond is part
+// of the result, and not an error.
 func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, error) {
 	if e := c.lists.takeShare(ctx); e != nil {
 		e.Outcome = ""
@@ -81,7 +81,7 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, e
 			continue
 		}
 		t.replicas = append(t.replicas, id)
-		if i < explainedFallbacks {
+		if i < alwaysListedFallbacks {
 			alwaysListed++
 		}
 	}
@@ -106,8 +106,8 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, e
 	return explanation, nil
 }
 
-// explainReplica fills in the state of the node with the given index. See explainFallback for
-// withLeftover.
+// explainReplica fills in the state of the node with the given index. If withLeftover is set, a fallback
+// replica without hints reports the object that it still stores from an earlier ring.
 func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, withLeftover bool, state *ReplicaState) {
 	start := time.Now()
 	var reply readReply

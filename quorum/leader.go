@@ -76,10 +76,11 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 	}
 
 	e := f.finalError(ctx)
-	if e.Outcome == api.NotApplied && ctx.Err() == nil && c.hasRingAfter(t.layout.Version()) {
+	mayRetry := e.Outcome == api.NotApplied && ctx.Err() == nil
+	if mayRetry && c.hasRingAfter(t.layout.Version()) {
 		// The owners that were asked may have given up the key meanwhile.
 		e.Retry = request.RetryWithNewRing
-		e.NewerRing = t.layout.Version() + 1
+		e.NewerRing = t.layout.Version() + 1 // any newer version will do
 	}
 	return WriteResult{}, e
 }

@@ -132,8 +132,6 @@ func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgr
 		overdue = q.hedgeTimer.C
 	}
 
-	ringCheck := q.target.ringConflict(q.results, q.target.allReplicas()).nextRingCheck()
-
 	// Most calls end before their hedge timer fires. Waiting for ctx as well would cost them a second
 	// timer; see package deadline.
 	var ended <-chan struct{}
@@ -152,14 +150,19 @@ func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgr
 		if q.shouldHedge(p, next) {
 			send(next)
 		}
-	case <-ringCheck:
+	case <-q.nextRingCheck():
 		if q.c.hasRingAfter(q.target.layout.Version()) {
-			return errNoQuorum
+			return errNoQuorum // the caller finds the ring conflict in the results, and starts over
 		}
 	case <-ended:
 		return ctx.Err()
 	}
 	return nil
+}
+
+// nextRingCheck is ringConflict.nextRingCheck for the replies so far.
+func (q *quorumCall[Reply]) nextRingCheck() <-chan time.Time {
+	return q.target.ringConflict(q.results, q.target.allReplicas()).nextRingCheck()
 }
 
 // maxCancelDelay is how long a call may keep waiting for replicas after it was canceled.

@@ -225,6 +225,10 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 			}
 			done |= 1 << reply.index
 			a.repaired++
+		case <-a.nextRingCheck():
+			if a.c.hasRingAfter(a.target.layout.Version()) {
+				return a.repairError(need, done, nil)
+			}
 		case <-hedge.C:
 			if next := a.firstRepairable(need.Shortfall(done) &^ (sent | done)); next >= 0 {
 				send(next)

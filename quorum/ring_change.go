@@ -24,6 +24,10 @@ const (
 	minRingDelay      = time.Millisecond
 	minRingRetryDelay = 5 * time.Millisecond
 	maxRingDelay      = 100 * time.Millisecond
+
+	// ringCheckInterval is how long an attempt waits for each further reply after a replica has reported
+	// a newer ring. See ringConflict.nextRingCheck.
+	ringCheckInterval = 100 * time.Millisecond
 )
 
 // ringConflict reports that an attempt failed because nodes had different ring versions. The zero
@@ -34,17 +38,17 @@ type ringConflict struct {
 	newer uint64 // the newest version that a replica reported; 0 if the replicas are the ones behind
 }
 
-// isBehind reports whether a replica has a newer ring than the attempt.
-func (r ringConflict) isBehind() bool { return r.newer > r.used }
+// replicaHasNewerRing reports whether the attempt, and not the replicas, had the older ring.
+func (r ringConflict) replicaHasNewerRing() bool { return r.newer > r.used }
 
-// nextRingCheck returns a channel that tells an attempt when to call Coordinator.hasRingAfter, or nil
-// unless a replica has a newer ring. An attempt that a replica has refused may depend on one that
-// hangs. It should then start over under the newer ring, instead of waiting until its deadline.
+// nextRingCheck returns a timer channel if a replica has reported a newer ring, and nil otherwise. When
+// it fires, the attempt should start over if this node has a newer ring too, because the remaining
+// replicas may never respond.
 func (r ringConflict) nextRingCheck() <-chan time.Time {
-	if !r.isBehind() {
+	if !r.replicaHasNewerRing() {
 		return nil
 	}
-	return time.After(maxRingDelay)
+	return time.After(ringCheckInterval)
 }
 
 // hasRingAfter reports whether this node knows a ring that is newer than the given version.
@@ -97,7 +101,7 @@ type ringWait struct {
 // delay to catch up. It returns false if ringWaitTimeout or ctx ends first.
 func (c *Coordinator) awaitRingConvergence(ctx context.Context, wait *ringWait, conflict ringConflict) bool {
 	c.config.Observer.Event(EventStaleLayout, 1)
-	isBehind := conflict.isBehind()
+	isBehind := conflict.replicaHasNewerRing()
 	if isBehind && c.hasRingAfter(conflict.used) {
 		return true
 	}

@@ -344,7 +344,7 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 
 // A leaving owner drops a register while it syncs a promise. It must not report the register as
 // empty, because the proposer would then overwrite its value.
-func TestDroppedWhileItIsPromised(t *testing.T) {
+func TestPrepareRefusesAKeyDroppedDuringThePromise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, change, key := turned(t, 4, 2, 3, 4)
 		defer c.close()
@@ -413,7 +413,7 @@ func TestFormerOwnersDoNotCountInAQuorum(t *testing.T) {
 
 // The ring {1,2,3} becomes {2,3,4}. Node 1 already refuses, and node 3 hangs. Only the new ring has a
 // quorum then, so an operation must start over instead of waiting for node 3.
-func TestRefusedOperationsDoNotWaitForAnOwnerThatHangs(t *testing.T) {
+func TestRingChangeRetryDoesNotWaitForAHungOwner(t *testing.T) {
 	get := func(t *testing.T, n *memNode, key ring.Key) error {
 		_, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
 		return err
@@ -448,9 +448,30 @@ func TestRefusedOperationsDoNotWaitForAnOwnerThatHangs(t *testing.T) {
 	}
 }
 
+// The same for a read that node 1 answers, but whose read repair it refuses.
+func TestReadRepairDoesNotWaitForAHungOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 4, 2, 3, 4)
+		defer c.close()
+		c.adopt(change[2])
+		held(t, key, []*memNode{c.node(1), c.node(2), c.node(3), c.node(4)}, "a", "ab", "ab", "ab")
+		c.setFates(func(_, to ring.NodeID, class string) fate {
+			if class == "write" {
+				c.adopt(change[3])
+			}
+			return fate{dropRequest: to == c.node(3).id}
+		})
+
+		start := time.Now()
+		_, err := c.node(2).coordinator.Get(t.Context(), key, ReadOptions{})
+		require.NoError(t, err)
+		assert.Less(t, time.Since(start), time.Second, "latency")
+	})
+}
+
 // A replica that learns a new ring version while it syncs a promise still gives that promise, if it
 // remains an owner.
-func TestPromiseOutlastsARingVersion(t *testing.T) {
+func TestPrepareSucceedsAcrossARingVersionChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, change, key := turned(t, 4, 2, 3, 4)
 		defer c.close()
@@ -536,7 +557,7 @@ func keyWithTwoNewOwners(t *testing.T, c *cluster, transferring *ring.Layout) (r
 			return key, formerOwners
 		}
 	}
-	require.FailNow(t, "the ring change replaces two owners of no key")
+	require.FailNow(t, "found no key with two new owners")
 	return ring.Key{}, nil
 }
 

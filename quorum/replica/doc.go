@@ -7,7 +7,7 @@
 //	read.go           reads of single keys and of batches
 //	write.go          writes of single keys and of batches
 //	acceptor.go       the Paxos acceptor for linearizable keys
-//	fallback.go       hints kept as a fallback replica in a sloppy quorum
+//	fallback.go       hints kept as a fallback replica in a sloppy quorum, and leftovers for Explain
 //	scan.go           index scans for listing and search
 //	write_gate.go     WriteGate: rejects writes of old ring versions
 //	dirty.go          DirtyKeys: writes that are not fsynced yet
@@ -18,7 +18,7 @@
 // # Invariants
 //
 //   - A replica serves a request only if the coordinator's ring version is compatible with its own,
-//     and if it holds the key under its own ring.
+//     and if it holds the key under its own ring. Only requests to fallback replicas need no ownership.
 //   - It serves only the current generation of a bucket, and none while the bucket is being dropped
 //     or created.
 //   - A recovering replica (one that has lost data, or is still receiving a partition) accepts

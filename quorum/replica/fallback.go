@@ -33,7 +33,7 @@ func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *Fallb
 	}
 	response.Object, response.Digest, err = read(req.Key)
 	if err != nil {
-		return FallbackResponse{}, fmt.Errorf("read from the store: %w", err)
+		return FallbackResponse{}, fmt.Errorf("read hints or leftover: %w", err)
 	}
 	return response, nil
 }

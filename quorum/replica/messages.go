@@ -153,10 +153,11 @@ func (m *ReadBatchResponse) Wire(c *wire.Codec) {
 	})
 }
 
-// FallbackRequest asks a fallback replica to store a hint, or to return the hints that it holds.
+// FallbackRequest asks a fallback replica to store a hint, or to return its hints or its leftover object
+// for a key.
 type FallbackRequest struct {
 	Key    ring.Key
-	Owner  ring.NodeID // the owner for which to store Object; "" = return the hints
+	Owner  ring.NodeID // the owner for which to store Object; "" = store nothing
 	Sync   bool        // sync Object to disk before responding
 	Object []byte
 
@@ -172,7 +173,7 @@ func (m *FallbackRequest) Wire(c *wire.Codec) {
 	c.Bools(&m.Sync, &m.Leftover)
 	c.Bytes(&m.Object)
 	c.Check(m.Owner != "" || !m.Sync && len(m.Object) == 0, "hint without an owner")
-	c.Check(m.Owner == "" || !m.Leftover, "hint in a request for a leftover")
+	c.Check(m.Owner == "" || !m.Leftover, "both a hint and a request for a leftover")
 }
 
 // FallbackResponse is the response to a FallbackRequest.

@@ -101,11 +101,15 @@ func (r *Replica) admitRead(ringVersion uint64, key ring.Key) (*ring.Layout, rin
 		return nil, ring.ReplicaGroup{}, err
 	}
 	err = r.store.CheckRecovered(group)
-	if err != nil && !own.Owns(r.config.Membership.Self(), group.Partition, group.N) && ringVersion < own.Version() {
-		// Under the newer ring, the coordinator may not need this pending owner.
-		return nil, ring.ReplicaGroup{}, StaleRingError(own)
+	if err == nil {
+		return own, group, nil
 	}
-	return own, group, err
+	isPendingOwner := !own.Owns(r.config.Membership.Self(), group.Partition, group.N)
+	if isPendingOwner && ringVersion < own.Version() {
+		// The coordinator retries under the newer ring, in which it may not need this node.
+		err = StaleRingError(own)
+	}
+	return nil, ring.ReplicaGroup{}, err
 }
 
 func (r *Replica) checkReadable() error {
