@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -286,20 +287,24 @@ func newUserSetCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		noteRemovedGrants(s, current.Grants, updated.Grants)
+		noteReplacedGrants(s, current.Grants, updated.Grants)
 		warnUnreachable(s, updated.Unreachable)
 		return s.PrintResult(updated, userTable(*updated))
 	})
 	return cmd
 }
 
-// noteRemovedGrants names the grants that a change has removed, because the operator may have meant
+// noteReplacedGrants names the grants that a user no longer has, because the operator may have meant
 // only to add one.
-func noteRemovedGrants(s *shell.Session, before, after []string) {
+func noteReplacedGrants(s *shell.Session, before, after []string) {
+	var replaced []string
 	for _, grant := range before {
 		if !slices.Contains(after, grant) {
-			s.Logf("note: removed the grant %q; the flags replace all grants, so repeat those that you want to keep", grant)
+			replaced = append(replaced, strconv.Quote(grant))
 		}
+	}
+	if len(replaced) > 0 {
+		s.Logf("note: the new grants replace %s; to keep a grant, pass it again", shell.AndList(replaced))
 	}
 }
 

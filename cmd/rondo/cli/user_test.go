@@ -73,7 +73,7 @@ func TestUserCommands(t *testing.T) {
 	}
 }
 
-func TestUserSetNamesRemovedGrants(t *testing.T) {
+func TestUserSetNamesReplacedGrants(t *testing.T) {
 	f := newFake(t)
 	f.answer = func(r *http.Request, _ string) (int, string) {
 		if r.Method == http.MethodGet {
@@ -83,7 +83,7 @@ func TestUserSetNamesRemovedGrants(t *testing.T) {
 	}
 	_, stderr, code := rondo(t, f, "", "user", "set", "alice", "--read", "a", "--write", "c")
 	require.Zero(t, code, stderr)
-	assert.Contains(t, stderr, `removed the grant "write b"`)
+	assert.Contains(t, stderr, `the new grants replace "write b"`)
 	assert.NotContains(t, stderr, "read a")
 }
 
