@@ -493,7 +493,7 @@ var tombstoneMetrics = metrics.Table[api.Tombstones]{
 		func(t api.Tombstones) any { return t.Waiting }),
 	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_oldest_seconds", "Age of the oldest tombstone or expired value, or 0 if there is none."),
 		func(t api.Tombstones) any { return t.OldestS }),
-	metrics.Value(metrics.Tombstones.Counter("rondo_tombstones_collected_total", "Deleted and expired objects that were garbage collected on this node, except those that anti-entropy removed first."),
+	metrics.Value(metrics.Tombstones.Counter("rondo_tombstones_collected_total", "Deleted and expired objects that the garbage collector removed on this node. Anti-entropy may remove some first, so replicas can differ."),
 		func(t api.Tombstones) any { return t.Collected }),
 	metrics.Value(metrics.Tombstones.Counter("rondo_tombstones_refused_total", "Late versions rejected because they had already been garbage collected."),
 		func(t api.Tombstones) any { return t.Refused }),

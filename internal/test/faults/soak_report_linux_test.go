@@ -28,7 +28,8 @@ import (
 // for example, accumulate for ten minutes.
 const minTrendTime = 30 * time.Minute
 
-// oldDescriptorAge is longer than the life of an idle connection or a table file.
+// oldDescriptorAge is the age from which a descriptor counts as a possible leak. Idle connections and
+// the tables of this small store are closed sooner.
 const oldDescriptorAge = 5 * time.Minute
 
 // resource is something that must level off.

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAnItemThatReturnsIsNew(t *testing.T) {
+func TestReappearingItemCountsAsNew(t *testing.T) {
 	const minAge = 2 * time.Minute
 	var lifetimes Lifetimes
 	lifetimes.Observe(0, []string{"stays", "returns"}, minAge)
