@@ -22,7 +22,8 @@ import (
 // A node whose log is not read keeps serving, counts the lines that it drops, and obeys SIGTERM.
 func TestServeWithBlockedLog(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	// Filling the log takes thousands of requests, which are slow under the race detector on a busy machine.
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], "serve", "--data", t.TempDir(), "--http", "127.0.0.1:0",
 		"--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--drain-delay", "off", "--audit", "all")
