@@ -64,6 +64,9 @@ type Choice struct {
 
 	// Consequences lists what else the choice changes, in sentences.
 	Consequences []string `json:"consequences,omitempty"`
-	// Command makes the choice the bucket's default. It is "" if it is that already, or does not apply.
+	// Request has the method, path and body that make the choice the bucket's default. It is "" if it is
+	// that already, or does not apply.
+	Request string `json:"request,omitempty"`
+	// Command is Request for the CLI.
 	Command string `json:"command,omitempty"`
 }

@@ -40,6 +40,12 @@ type Operation struct {
 	// these versions, newest first, each with its exact expiry. In a linearizable bucket, the new
 	// revision is above that of the version.
 	Restore []Value
+
+	// IfMissing makes a restore lose against every write that the read in Context, which found no value,
+	// has not seen.
+	IfMissing bool
+	// IgnoreReadOnly lets the restore of an admin write in read-only mode.
+	IgnoreReadOnly bool
 }
 
 // UnmarshalJSON decodes an operation. It rejects unknown and repeated fields, and an empty context or
@@ -60,8 +66,12 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			return json.Unmarshal(raw, &o.Key)
 		case "values":
 			return decodeRestoredVersions(raw, &o.Restore)
+		case "if_missing":
+			return json.Unmarshal(raw, &o.IfMissing)
+		case "ignore_read_only":
+			return json.Unmarshal(raw, &o.IgnoreReadOnly)
 		}
-		return unknownFieldError("get, put, patch, delete, restore, values")
+		return unknownFieldError("get, put, patch, delete, restore, values, if_missing, ignore_read_only")
 	})
 	if err != nil {
 		return err
@@ -78,6 +88,8 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 		return nil
 	case o.Restore != nil:
 		return errors.New(`only a "restore" has "values"`)
+	case o.IfMissing, o.IgnoreReadOnly:
+		return errors.New(`only a "restore" has "if_missing" and "ignore_read_only"`)
 	case o.Patch:
 		return fields.decodePatch(b, &o.Value)
 	case !o.Get && !o.Delete:
@@ -174,6 +186,9 @@ func decodeNonEmpty(raw []byte, text *string) error {
 	return nil
 }
 
+// MaxObjectBytes limits the size of all versions of a key together.
+const MaxObjectBytes = 64 << 20
+
 // MaxVersions is the number of concurrent versions beyond which a write may not add another to a key.
 const MaxVersions = 100
 
@@ -190,13 +205,26 @@ func (v *Versions) UnmarshalJSON(b []byte) error {
 			return fmt.Errorf("a key has at most %d versions: merge them", MaxVersions)
 		}
 	}
-	return json.Unmarshal(b, (*[]Value)(v))
+	if count == 0 || bytes.TrimSpace(b)[0] != '[' {
+		return json.Unmarshal(b, (*[]Value)(v))
+	}
+
+	// encoding/json would scan each value twice more, which takes longer than decoding it.
+	*v = make(Versions, 0, count)
+	for element := range ArrayElements(b) {
+		var version Value
+		if err := version.UnmarshalJSON(element); err != nil {
+			return err
+		}
+		*v = append(*v, version)
+	}
+	return nil
 }
 
 // decodeRestoredVersions decodes the versions of a restore. Unlike in a response, an unknown field is
 // an error: with a misspelled "expires", the value would never expire.
 func decodeRestoredVersions(raw []byte, versions *[]Value) error {
-	if err := json.Unmarshal(raw, (*Versions)(versions)); err != nil {
+	if err := (*Versions)(versions).UnmarshalJSON(raw); err != nil {
 		return err
 	}
 	for version := range ArrayElements(raw) {
@@ -228,6 +256,12 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 	default:
 		dst = append(AppendKey(append(dst, `{"put":`...), string(o.Key)), ',')
 		dst = AppendVersion(dst, o.Value)
+	}
+	if o.IfMissing {
+		dst = append(dst, `,"if_missing":true`...)
+	}
+	if o.IgnoreReadOnly {
+		dst = append(dst, `,"ignore_read_only":true`...)
 	}
 	return closeOperation(dst, o.TTL, o.Context)
 }

@@ -28,10 +28,15 @@ type Bucket struct {
 	// Index lists the secondary indexes. Each names one JSON field, as in "email", or several, as
 	// in "customer,created".
 	Index []string `json:"index,omitempty"`
+	// Backup is false if backups omit the bucket's keys. nil means true, and responses use it for that.
+	Backup *bool `json:"backup,omitempty"`
 	// Table is the schema of the DynamoDB table that the bucket stores, or nil. Only DynamoDB's API can
 	// change it, so a PUT that changes the other settings must repeat it.
 	Table json.RawMessage `json:"table,omitempty"`
 }
+
+// IsBackedUp reports whether backups include the bucket's keys.
+func (b Bucket) IsBackedUp() bool { return b.Backup == nil || *b.Backup }
 
 // Linearizable is the Bucket.Consistency of a linearizable bucket.
 const Linearizable = "linearizable"
@@ -64,7 +69,8 @@ type Buckets struct {
 	WithoutSettings []string `json:"without_settings"`
 	// Estimates has the size of every bucket that has keys.
 	Estimates map[string]BucketSize `json:"estimates"`
-	// Partial means that too few nodes responded, so WithoutSettings may be incomplete.
+	// Partial means that no read quorum has confirmed the list, so buckets may be missing, and their
+	// settings may be outdated.
 	Partial bool `json:"partial,omitempty"`
 }
 

@@ -13,15 +13,16 @@ type Cluster struct {
 	// DivergentPartitions counts the responding node's partitions that need anti-entropy repair:
 	// they have not been in sync since the process started, or hints for them were dropped.
 	DivergentPartitions int `json:"divergent_partitions"`
-	// Fenced means that a forced failover has excluded the responding node. It serves neither reads
-	// nor writes, and the other fields describe the cluster before the failover.
+	// Fenced means that a rebuild or a forced failover has excluded the responding node. It serves
+	// neither reads nor writes, and the other fields describe the cluster before that.
 	Fenced bool `json:"fenced,omitempty"`
+	// MajorityMessage says that the ring has lost its majority and what to do, or that it is being
+	// rebuilt.
+	MajorityMessage string `json:"majority_message,omitempty"`
 	// Conflict is nil unless the responding node has met another ring with the same cluster name.
 	Conflict *RingConflict `json:"conflict,omitempty"`
 	// LastBackup is when the last backup finished; nil if none was recorded.
 	LastBackup *time.Time `json:"last_backup,omitempty"`
-	// BackupMessage says that backups are failing or suspended, or that one has paused writes.
-	BackupMessage string `json:"backup_message,omitempty"`
 	// AutoRemoval announces what will happen to dead members. It is nil if there are none, and for
 	// the first seconds after a member has died.
 	AutoRemoval *AutoRemoval `json:"auto_removal,omitempty"`
@@ -83,8 +84,7 @@ type Region struct {
 // LastBackup is the response to PUT /v1/cluster/backup.
 type LastBackup struct {
 	ResponseMeta
-	Cluster string     `json:"cluster"`         // the cluster's unique ID, not its name
-	Ended   *time.Time `json:"ended,omitempty"` // when the backup finished; nil if there was none
+	Ended *time.Time `json:"ended,omitempty"` // when the backup finished; nil if there was none
 	// UsesTransactions means that a transaction has run in the cluster at some time.
 	UsesTransactions bool `json:"uses_transactions,omitempty"`
 }
@@ -108,13 +108,26 @@ type Member struct {
 	Weight int    `json:"weight"`
 	// State is member, joining, leaving, lost (dead and being removed), or none (not in the ring).
 	State      string `json:"state"`
-	Health     string `json:"health"`     // alive, suspect or dead
+	Health     string `json:"health"`     // MemberAlive, MemberUnreachable or MemberDead
 	Partitions int    `json:"partitions"` // partitions that it replicates, with the default n
 	Version    string `json:"version"`
 	// Secret lists the fingerprints of the cluster secrets that the node accepts. It uses the
 	// first.
 	Secret []string `json:"secret,omitempty"`
+	// Security has the effective values of the settings anonymous, audit, insecure and plain-http. It is
+	// nil if they are unknown.
+	Security map[string]string `json:"security,omitempty"`
 }
+
+// The values of Member.Health.
+const (
+	MemberAlive       = "alive"
+	MemberUnreachable = "unreachable" // running according to gossip, but the responding node cannot connect to it
+	MemberDead        = "dead"        // failed or stopped according to gossip
+)
+
+// IsDown reports whether the responding node's requests to the member fail.
+func (m Member) IsDown() bool { return m.Health == MemberUnreachable || m.Health == MemberDead }
 
 // Node is the response to GET /v1/node.
 type Node struct {

@@ -7,15 +7,11 @@ type ClusterHealth struct {
 	Message string `json:"message"`
 	// RingMessage describes the ring change in progress, or its cleanup; "" if there is none.
 	RingMessage string `json:"ring_message,omitempty"`
-	// ConflictMessage describes Cluster.Conflict; "" if there is none.
-	ConflictMessage string `json:"conflict_message,omitempty"`
-	// BackupMessage is Cluster.BackupMessage.
-	BackupMessage string `json:"backup_message,omitempty"`
-	// RemovalMessage is the message of Cluster.AutoRemoval; "" if there is none.
-	RemovalMessage string   `json:"removal_message,omitempty"`
-	Up             int      `json:"up"`      // number of live members
-	Members        int      `json:"members"` // number of members
-	Down           []string `json:"down"`    // names of the other members
+	// Warnings lists the problems that need attention. They do not affect Status. It is never nil.
+	Warnings []Warning `json:"warnings"`
+	Up       int       `json:"up"`      // number of live members
+	Members  int       `json:"members"` // number of members
+	Down     []string  `json:"down"`    // names of the other members
 	// UnavailableForReads lists live members that do not count in the read quorum of some partition.
 	UnavailableForReads []string `json:"unavailable_for_reads,omitempty"`
 	FullDisks           []string `json:"full_disks,omitempty"` // live members that reject new values
@@ -31,3 +27,25 @@ type ClusterHealth struct {
 	NextFailureShare float64 `json:"next_failure_share"`
 	NextFailureNode  string  `json:"next_failure_node,omitempty"`
 }
+
+// Warning is a problem that needs an operator's attention. It is listed until its cause is gone.
+type Warning struct {
+	Code    string   `json:"code"`    // one of the constants below; later releases may add more
+	Nodes   []string `json:"nodes"`   // names of the nodes to look at; empty for the whole cluster
+	Message string   `json:"message"` // what is wrong, and what to do
+}
+
+// The codes of warnings.
+const (
+	WarningAutoRemoval      = "auto_removal"      // see Cluster.AutoRemoval
+	WarningBackup           = "backup"            // backups are failing, suspended, damaged or lost
+	WarningBackupLocation   = "backup_location"   // a node cannot read the location, or misses a backup there
+	WarningPeerPortBlocked  = "peer_port_blocked" // a node is alive in gossip, but accepts no connections
+	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user
+	WarningRingConflict     = "ring_conflict"     // see Cluster.Conflict
+	WarningSecurityMismatch = "security_mismatch" // nodes have different security settings
+	WarningUDPBlocked       = "udp_blocked"       // gossip works only over TCP
+	WarningUnknownSetting   = "unknown_setting"   // a node ignores a RONDO_* variable
+	WarningVersionMismatch  = "version_mismatch"  // nodes run different versions
+	WarningWritesPaused     = "writes_paused"     // a consistent backup has paused writes
+)

@@ -32,6 +32,9 @@ type NodeHistory struct {
 type HistoryPoint struct {
 	At    time.Time `json:"at"`    // end of the interval
 	Nodes int       `json:"nodes"` // nodes that have data for it
+	// Incomplete means that the sums are too low: they lack the share of a node that was running then,
+	// but has since restarted, left or become unreachable.
+	Incomplete bool `json:"incomplete,omitempty"`
 
 	// Client requests per second. A batch counts as one write.
 	Reads  float64 `json:"reads,omitempty"`
@@ -78,8 +81,20 @@ type HistoryPoint struct {
 type Events struct {
 	ResponseMeta
 	Events []Event `json:"events"`
+	// Incidents lists the problems that began with one of Events, newest first.
+	Incidents []Incident `json:"incidents"`
 	// Unreachable maps the nodes that did not respond to the reason. Their events are missing.
 	Unreachable map[string]string `json:"unreachable,omitempty"`
+}
+
+// Incident is a period in which one node was out of service or impaired.
+type Incident struct {
+	// Kind is node_down, node_stopped, disk_full, data_lost or node_crashed. The last is a crash that no
+	// other node has seen. Its time is unknown, so Start and End are both that of the restart.
+	Kind  string    `json:"kind"`
+	Node  string    `json:"node"`
+	Start time.Time `json:"start"`
+	End   time.Time `json:"end,omitzero"` // zero while it lasts
 }
 
 // Event is an entry in the cluster's event log.
@@ -88,6 +103,8 @@ type Event struct {
 	Kind string    `json:"kind"`           // such as node_down; docs/operations/monitoring.md lists them
 	Node string    `json:"node,omitempty"` // the affected node; "" for the whole cluster
 	Text string    `json:"text"`           // a human-readable description
+	// NodeID tells Node from a replacement with its name. Only starts, stops and outages have it.
+	NodeID string `json:"node_id,omitempty"`
 	// Severity is warning, resolved or info.
 	Severity string `json:"severity"`
 	// SeenBy lists the nodes that reported the event.
@@ -99,6 +116,8 @@ type Event struct {
 	User      string  `json:"user,omitempty"`       // the user who performed Action
 	Action    string  `json:"action,omitempty"`     // an administrative action
 	Detail    string  `json:"detail,omitempty"`     // the reason, or the target of Action
+	// Removed lists the members that a ring change has removed or replaced.
+	Removed []string `json:"removed,omitempty"`
 	// MoreTargets lists the next few targets if the user repeated the action.
 	MoreTargets []string `json:"more_targets,omitempty"`
 }

@@ -1,8 +1,13 @@
 package api
 
-import "time"
+import (
+	"errors"
+	"fmt"
+	"time"
+)
 
-// LatestBackup stands for the newest backup wherever the ID of a backup is expected.
+// LatestBackup stands for the ID of a backup in a restore. It selects the cluster's own newest backup or, if
+// it has none, the newest of all.
 const LatestBackup = "latest"
 
 // Backups is the response to GET /v1/backups.
@@ -10,9 +15,12 @@ type Backups struct {
 	ResponseMeta
 	Location  string   `json:"location"`             // the responding node's --backup-to
 	IntervalS float64  `json:"interval_s,omitempty"` // its --backup-interval; 0 if it schedules none
+	Time      string   `json:"time,omitempty"`       // its --backup-time; "" if the schedule has no fixed time of day
 	Keep      string   `json:"keep,omitempty"`       // its --backup-keep; "" if it keeps all backups
 	Backups   []Backup `json:"backups"`              // oldest first
-	// Warnings names the manifests that are damaged or unreadable. Their backups are not listed.
+	// Unusable has the IDs of the backups whose manifests are damaged or unreadable. They are not in Backups.
+	Unusable []string `json:"unusable,omitempty"`
+	// Warnings says what is wrong with each of those.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -27,11 +35,17 @@ type Backup struct {
 	StoredBytes int64     `json:"stored_bytes"` // includes files that other backups share
 	Encrypted   bool      `json:"encrypted"`
 	Users       bool      `json:"users"`
-	// Consistent means that writes were paused, so the backup has all or nothing of each transaction.
+	// Consistent means that the backup has all or nothing of each transaction.
 	Consistent    bool `json:"consistent"`
 	MayMissWrites bool `json:"may_miss_writes,omitempty"`
+	// ExcludedBuckets lists those of Buckets of which the backup has only the settings; see Bucket.Backup.
+	ExcludedBuckets []string `json:"excluded_buckets,omitempty"`
 	// OtherCluster means that the backup is not of the responding cluster.
 	OtherCluster bool `json:"other_cluster,omitempty"`
+	// KeepUntil is the time until which the backup can be neither pruned nor deleted; zero if there is none.
+	KeepUntil time.Time `json:"keep_until,omitzero"`
+	// Damaged means that a file of the backup is known to be damaged, missing or unreadable.
+	Damaged bool `json:"damaged,omitempty"`
 	// Warnings says what an operator should know before restoring the backup.
 	Warnings []string `json:"warnings,omitempty"`
 
@@ -43,11 +57,64 @@ type Backup struct {
 
 // BackupRequest is the optional body of POST /v1/backups.
 type BackupRequest struct {
-	// Consistent pauses all writes while the keys are read.
+	// Consistent pauses writes to linearizable buckets while their keys are read.
 	Consistent bool `json:"consistent,omitempty"`
-	// Force backs up although the cluster may lack data that the newest backup has: that backup is of
-	// another cluster and has not been restored, or a restore is incomplete.
+	// MaxPause is the duration after which those writes resume and the backup fails, such as "2m". ""
+	// means DefaultMaxPause.
+	MaxPause string `json:"max_pause,omitempty"`
+	// KeepUntil protects the backup from retention and deletion; see ParseKeepUntil.
+	KeepUntil string `json:"keep_until,omitempty"`
+	// Force takes the location over from another cluster, backs up although a restore is incomplete, and
+	// accepts that the location has lost backups.
 	Force bool `json:"force,omitempty"`
+}
+
+// DefaultMaxPause is how long a consistent backup may pause writes, unless it is given another limit.
+const DefaultMaxPause = 30 * time.Second
+
+// PauseLimit parses and validates MaxPause.
+func (r BackupRequest) PauseLimit() (time.Duration, error) {
+	if r.MaxPause == "" {
+		return DefaultMaxPause, nil
+	}
+	if !r.Consistent {
+		return 0, errors.New("only consistent backups pause writes: ask for one, or omit the limit")
+	}
+	limit, err := ParseDuration(r.MaxPause)
+	if err != nil || limit <= 0 {
+		return 0, fmt.Errorf("%.40q: use a positive duration, such as 30s or 5m", r.MaxPause)
+	}
+	return limit, nil
+}
+
+// BackupChange is the body of PATCH /v1/backups/{id}.
+type BackupChange struct {
+	// KeepUntil is as in BackupRequest. nil, which is null in JSON, ends the protection.
+	KeepUntil *string `json:"keep_until"`
+}
+
+// KeptBackup is the response to PATCH /v1/backups/{id}.
+type KeptBackup struct {
+	ResponseMeta
+	ID        string    `json:"id"`
+	KeepUntil time.Time `json:"keep_until,omitzero"` // zero if the backup is not protected
+}
+
+// ParseKeepUntil parses a time in the format of RFC 3339, or a day such as 2027-12-31, which means the end of
+// that day in UTC. The result is in whole seconds. It must be after now.
+func ParseKeepUntil(text string, now time.Time) (time.Time, error) {
+	until, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		until, err = time.Parse(time.RFC3339, text+"T23:59:59Z")
+	}
+	until = until.UTC().Truncate(time.Second)
+	if err != nil || until.Year() > 9999 {
+		return time.Time{}, fmt.Errorf("%.40q is not a date: use a day such as 2027-12-31, or a time such as 2027-12-31T14:00:00Z", text)
+	}
+	if !until.After(now) {
+		return time.Time{}, fmt.Errorf("%.40q is in the past: use a later date", text)
+	}
+	return until, nil
 }
 
 // RestoreRequest is the optional body of POST /v1/backups/{id}/restore.
@@ -58,8 +125,12 @@ type RestoreRequest struct {
 	Overwrite bool   `json:"overwrite,omitempty"` // also revert keys that have another value
 	// KeepSettings also restores into buckets whose immutable settings differ from the backup's.
 	KeepSettings bool `json:"keep_settings,omitempty"`
-	Users        bool `json:"users,omitempty"`   // also create the users that the cluster lacks
-	DryRun       bool `json:"dry_run,omitempty"` // only count what would be restored
+	Users        bool `json:"users,omitempty"` // also create the users that the cluster lacks
+	// AllowUnencrypted accepts an unencrypted backup although the nodes encrypt theirs. It applies only to jobs.
+	AllowUnencrypted bool `json:"allow_unencrypted,omitempty"`
+	DryRun           bool `json:"dry_run,omitempty"` // only count what would be restored
+	// NoExpiry restores the values without their expiry times, including those that have expired.
+	NoExpiry bool `json:"no_expiry,omitempty"`
 }
 
 // JobKind says what a job does.
@@ -67,8 +138,9 @@ type JobKind string
 
 // The kinds of jobs.
 const (
-	JobBackup  JobKind = "backup"
-	JobRestore JobKind = "restore"
+	JobBackup   JobKind = "backup"
+	JobRestore  JobKind = "restore"
+	JobDeletion JobKind = "deletion" // of a backup
 )
 
 // JobState says whether a job has ended, and how.
@@ -93,7 +165,7 @@ type Jobs struct {
 	Jobs []Job `json:"jobs"` // newest first; only the first can be running
 }
 
-// Job is a backup or a restore that the cluster runs.
+// Job is a backup, a restore or a deletion that the cluster runs.
 type Job struct {
 	ResponseMeta
 	ID        string     `json:"id"`
@@ -106,7 +178,7 @@ type Job struct {
 	Started   time.Time  `json:"started"`
 	Ended     *time.Time `json:"ended,omitempty"`
 
-	// Backup is the ID of the backup that the job restores, or that it has completed.
+	// Backup is the ID of the backup that the job restores or deletes, or that it has completed.
 	Backup         string         `json:"backup,omitempty"`
 	BackupRequest  BackupRequest  `json:"backup_request,omitzero"`
 	RestoreRequest RestoreRequest `json:"restore_request,omitzero"`
@@ -116,6 +188,8 @@ type Job struct {
 	Warnings []string    `json:"warnings,omitempty"`
 	// Failures has the first keys, buckets and files that could not be restored. Only admins see it.
 	Failures []string `json:"failures,omitempty"`
+	// CreatedUsers names the users that a restore has created, or would in a dry run. Only admins see it.
+	CreatedUsers []string `json:"created_users,omitempty"`
 }
 
 // JobProgress counts the work of a job's current attempt.
@@ -125,12 +199,18 @@ type JobProgress struct {
 	TotalKeys int64 `json:"total_keys,omitempty"`
 
 	// For a backup.
-	Bytes       int64 `json:"bytes,omitempty"`        // uncompressed size of the keys
-	StoredBytes int64 `json:"stored_bytes,omitempty"` // size of the new files
-	Pruned      int   `json:"pruned,omitempty"`       // old backups that were removed
+	Bytes         int64 `json:"bytes,omitempty"`          // uncompressed size of the keys
+	StoredBytes   int64 `json:"stored_bytes,omitempty"`   // size of the new files
+	VerifiedBytes int64 `json:"verified_bytes,omitempty"` // size of the older files that were checked
 
-	// For a restore. The other keys already had the backup's value, or have expired.
-	Restored int64 `json:"restored,omitempty"` // keys written
-	Skipped  int64 `json:"skipped,omitempty"`  // keys that keep another value; see Overwrite
-	Failed   int64 `json:"failed,omitempty"`   // keys that could not be written
+	// For a backup or a deletion.
+	Pruned     int   `json:"pruned,omitempty"`      // backups that were removed
+	FreedBytes int64 `json:"freed_bytes,omitempty"` // size of the files that were removed
+
+	// For a restore. They add up to Keys.
+	Restored  int64 `json:"restored,omitempty"`  // keys written
+	Skipped   int64 `json:"skipped,omitempty"`   // keys that keep another value; see Overwrite
+	Unchanged int64 `json:"unchanged,omitempty"` // keys that already had the backup's value
+	Expired   int64 `json:"expired,omitempty"`   // keys whose saved values have expired; see NoExpiry
+	Failed    int64 `json:"failed,omitempty"`    // keys that could not be written
 }

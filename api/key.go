@@ -9,6 +9,10 @@ import (
 // context, which would make the next write unconditional.
 const NoContext = "none"
 
+// Exists takes the place of a context in a write to a linearizable bucket, or in a check. It requires
+// that the key has a value, whatever its revision. No response has it.
+const Exists = "exists"
+
 // Object is the response to a request for one key. GET returns Values; PUT and DELETE return
 // Version.
 type Object struct {

@@ -48,6 +48,11 @@ type RingChange struct {
 	// with AcceptLoss, Plan and DryRun.
 	Force bool `json:"force,omitempty"`
 
+	// Rebuild replaces all dead members with new nodes after the ring has lost its majority. The dead
+	// members are permanently fenced, and writes that only they hold are lost. Rebuild needs
+	// AcceptLoss, except in a dry run. Apart from these, it can be combined only with Plan.
+	Rebuild bool `json:"rebuild,omitempty"`
+
 	// AcceptLoss allows a change that may lose data: when more than half of a partition's owners
 	// are dead or have lost their data, or when a partition moves away from its only owner and that
 	// owner has lost data. Writes that only those owners acknowledged then read as never written.

@@ -17,6 +17,9 @@ const (
 	MaxTxnReadBytes  = 16 << 20 // of the current values of all its keys
 )
 
+// TxnIdempotencyTTL is how long the idempotency key of a committed transaction is remembered.
+const TxnIdempotencyTTL = 10 * time.Minute
+
 // BucketKey names a key and its bucket.
 type BucketKey struct {
 	Bucket string
@@ -47,7 +50,7 @@ type TxnOperation struct {
 	Value Value  // a put uses its bytes and content type, a patch only its bytes
 	TTL   string // for a put or patch, as the ttl parameter; "" if not set
 
-	// Context is the condition: the key still has this revision or, for NoContext, has no value.
+	// Context is the condition: the revision that the key must still have, Exists, or NoContext.
 	// "" is no condition. A check requires one, and a get cannot have one.
 	Context string
 }
@@ -80,7 +83,7 @@ func (o *TxnOperation) UnmarshalJSON(b []byte) error {
 	case o.Bucket == "":
 		return errors.New(`each operation of a transaction needs a "bucket"`)
 	case o.Action == TxnCheck && o.Context == "":
-		return fmt.Errorf(`a "check" needs a "context": a revision, or %q if the key must not exist`, NoContext)
+		return fmt.Errorf(`a "check" needs a "context": a revision, %q, or %q if the key must not exist`, Exists, NoContext)
 	case o.Action == TxnGet && o.Context != "":
 		return errors.New(`a "get" has no "context": use "check" for a condition`)
 	case o.Action == TxnPut:
@@ -147,10 +150,7 @@ type TxnOperationResult struct {
 type TxnReceipt struct {
 	Keys int `json:"keys"`
 	// Attempts is how often the keys were locked. It is 0 for a read that needed no locks.
-	Attempts int `json:"attempts"`
-	// Pending counts the keys whose release is unconfirmed. The transaction is durable and readable
-	// regardless, but watches and indexes see these keys later.
-	Pending     int    `json:"pending"`
+	Attempts    int    `json:"attempts"`
 	Ring        uint64 `json:"ring"`
 	Coordinator string `json:"coordinator"` // node name
 	Region      string `json:"region"`      // of the coordinator

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,7 +39,7 @@ func (v *Value) Revision() uint64 {
 // UnmarshalJSON reads either form. JSON comes back byte for byte, with the white space around it.
 func (v *Value) UnmarshalJSON(b []byte) error {
 	var value []byte
-	var encoded *string
+	var encoded []byte
 	*v = Value{}
 	for name, raw := range ObjectFields(b) {
 		var err error
@@ -46,7 +47,7 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 		case "value":
 			value = raw
 		case "base64":
-			err = json.Unmarshal(raw, &encoded)
+			encoded, err = unquote(raw)
 		case "content_type":
 			err = json.Unmarshal(raw, &v.ContentType)
 		case "modified":
@@ -63,7 +64,7 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 	var err error
 	switch {
 	case encoded != nil:
-		v.Data, err = DecodeBase64(*encoded)
+		v.Data, err = decodeBase64(encoded)
 	case value == nil:
 		return errors.New(`a version has either "value" or "base64"`)
 	case !IsJSON(v.ContentType) && !utf8.Valid(value):
@@ -80,6 +81,20 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 		v.Data = []byte(text)
 	}
 	return err
+}
+
+// unquote returns the content of a valid JSON string, or nil for null. Unless the string has escapes, the
+// result aliases raw, which saves a copy of a large value.
+func unquote(raw []byte) ([]byte, error) {
+	raw = bytes.TrimSpace(raw)
+	if len(raw) > 1 && raw[0] == '"' && bytes.IndexByte(raw, '\\') < 0 {
+		return raw[1 : len(raw)-1], nil
+	}
+	var text *string
+	if err := json.Unmarshal(raw, &text); err != nil || text == nil {
+		return nil, err
+	}
+	return []byte(*text), nil
 }
 
 // embedsJSON reports whether "value" holds the bytes themselves, rather than a string with them.
@@ -99,15 +114,48 @@ func AppendVersion(dst []byte, v Value) []byte {
 	switch {
 	case v.embedsJSON() && !HasLineBreak(v.Data) && CheckJSON(v.Data) == nil:
 		return append(append(dst, `,"value":`...), v.Data...)
-	case !v.embedsJSON() && utf8.Valid(v.Data):
-		// Escapes can make text six times as long, and a large key would then exceed MaxRestoreBytes.
-		const alwaysText = 16 << 10
-		text := AppendString(append(dst, `,"value":`...), string(v.Data))
-		if len(text)-len(dst) <= max(alwaysText, base64.StdEncoding.EncodedLen(len(v.Data))) {
-			return text
-		}
+	case !v.embedsJSON() && IsCompactText(v.Data):
+		return append(AppendEscaped(append(dst, `,"value":"`...), v.Data), '"')
 	}
 	return appendBase64Field(dst, v.Data)
+}
+
+// IsCompactText reports whether data is UTF-8, and its JSON string is either short or no longer than its
+// base64. Other text is sent as base64, because escapes can make it six times as long.
+func IsCompactText(data []byte) bool {
+	if !utf8.Valid(data) { // first, because it rejects most binary data within a few bytes
+		return false
+	}
+	const alwaysText = 16 << 10
+	const longestEscape = len(`\u0000`)
+	room := max(alwaysText, base64.StdEncoding.EncodedLen(len(data))) - len(`,"value":""`)
+	if longestEscape*len(data) <= room {
+		return true
+	}
+
+	var escaped [longestEscape << 7]byte
+	for chunk := range slices.Chunk(data, len(escaped)/longestEscape) {
+		room -= len(AppendEscaped(escaped[:0], chunk))
+		if room < 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// GrowForVersions makes room in dst for large versions and the few fields that may follow them. A buffer
+// that grows while they are appended would be copied many times.
+func GrowForVersions(dst []byte, versions []Value) []byte {
+	const large = 64 << 10
+	const otherFields = 1 << 10
+	size := 0
+	for i := range versions {
+		size += base64.StdEncoding.EncodedLen(len(versions[i].Data))
+	}
+	if size < large {
+		return dst
+	}
+	return slices.Grow(dst, size+otherFields*len(versions))
 }
 
 // appendBase64Field appends a comma and the field "base64".
@@ -127,7 +175,7 @@ func AppendSavedVersion(dst []byte, v Value) []byte {
 
 // AppendVersions appends a list of versions, each as AppendSavedVersion does.
 func AppendVersions(dst []byte, versions []Value) []byte {
-	dst = append(dst, '[')
+	dst = append(GrowForVersions(dst, versions), '[')
 	for i, v := range versions {
 		if i > 0 {
 			dst = append(dst, ',')
@@ -176,6 +224,9 @@ func decodeFieldName(quoted []byte) (string, bool) {
 	err := json.Unmarshal(quoted, &name)
 	return name, err == nil
 }
+
+// MaxKey is the size limit of a key in bytes. It includes the longest key of a DynamoDB item.
+const MaxKey = 2048
 
 // Key is a key in JSON: a string if it is valid UTF-8, else {"base64":"…"}. The Go string holds the
 // bytes of the key.
@@ -262,15 +313,17 @@ func AppendEscaped[T string | []byte](dst []byte, s T) []byte {
 }
 
 // DecodeBase64 reads standard or URL-safe base64, with or without padding.
-func DecodeBase64(s string) ([]byte, error) {
-	s = strings.TrimRight(s, "=")
+func DecodeBase64(s string) ([]byte, error) { return decodeBase64([]byte(s)) }
+
+func decodeBase64(text []byte) ([]byte, error) {
+	text = bytes.TrimRight(text, "=")
 	encoding := base64.RawStdEncoding
-	if strings.ContainsAny(s, "-_") {
+	if bytes.ContainsAny(text, "-_") {
 		encoding = base64.RawURLEncoding
 	}
-	b, err := encoding.DecodeString(s)
+	data, err := encoding.AppendDecode([]byte{}, text)
 	if err != nil {
-		return nil, errors.New("not base64: " + strconv.Quote(s[:min(len(s), 40)]))
+		return nil, errors.New("not base64: " + strconv.Quote(string(text[:min(len(text), 40)])))
 	}
-	return b, nil
+	return data, nil
 }
