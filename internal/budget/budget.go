@@ -1,4 +1,5 @@
-// Package budget limits the memory that in-flight requests use, with a fair share for each user.
+// Package budget limits the memory that in-flight requests use, with a fair share for each user, and the
+// memory of bulk work such as backups.
 package budget
 
 import "sync"
@@ -74,6 +75,9 @@ func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
 // canGrantTo is canGrant for a share. Its siblings are not other requests: if they counted as such, a
 // request could be refused on an idle node, however often it was retried. The caller holds mu.
 func (b *Budget) canGrantTo(s *Share, n int64) bool {
+	if s.usage().guaranteed {
+		return true
+	}
 	before := s.usage().total
 	a := s.account
 	if a == nil {
@@ -160,7 +164,8 @@ type Share struct {
 
 // requestUsage is common to all shares of one request. The budget's lock guards it.
 type requestUsage struct {
-	total int64 // bytes
+	total      int64 // bytes
+	guaranteed bool  // see NewGuaranteedShare
 }
 
 // usage returns the usage of the share's request. The caller holds the budget's lock.
@@ -177,6 +182,12 @@ func (b *Budget) NewShare() Share { return Share{budget: b} }
 // NewShareFor returns an empty share that is charged to an account. It must not be used with
 // GrowBlocking.
 func (b *Budget) NewShareFor(a *Account) Share { return Share{budget: b, account: a} }
+
+// NewGuaranteedShare is NewShareFor for work that limits its own memory, and that clients must not be
+// able to starve. The share and its siblings are counted, but never refused.
+func (b *Budget) NewGuaranteedShare(a *Account) Share {
+	return Share{budget: b, account: a, request: &requestUsage{guaranteed: true}}
+}
 
 // NewSibling returns one more empty share for the same request, which may outlive s. It may be called
 // concurrently with the other methods. Together, the shares of a request get as much as a single one

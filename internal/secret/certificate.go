@@ -204,7 +204,7 @@ func ClientTLSConfig(authorities []byte) (*tls.Config, error) {
 		found = true
 	}
 	if !found {
-		return nil, errors.New("there is no certificate in PEM: \"rondo ca\" prints that of a cluster")
+		return nil, errors.New("there is no certificate in PEM: GET /v1/ca.pem (rondo ca) returns that of a cluster")
 	}
 	return c, nil
 }

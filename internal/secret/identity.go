@@ -228,7 +228,7 @@ func (i *Identity) logRejection(addr string, why error) {
 	}
 	i.mu.Unlock()
 	if !known {
-		i.log.Warn(host+" uses another cluster secret, or none: if both nodes belong to one cluster, give them the same --secret-file; until then, a node refuses the other unless it runs with --insecure", "address", addr, "reason", why)
+		i.log.Warn(host+" uses another cluster secret, or none: if both nodes belong to one cluster, give them the same --secret-file (RONDO_SECRET_FILE); until then, a node refuses the other unless it runs with --insecure (RONDO_INSECURE)", "address", addr, "reason", why)
 	}
 }
 

@@ -58,19 +58,19 @@ type derivedKeys struct {
 // exist. Nodes that share the file and start at the same time agree on one secret.
 func Open(path string, log *slog.Logger) (*Secret, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	b, err := os.ReadFile(path)
+	b, err := ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := createSecretFile(path); err != nil && !errors.Is(err, fs.ErrExist) {
-			return nil, fmt.Errorf("the cluster secret %s does not exist (check --secret-file), and cannot be created: %w", path, err)
+			return nil, fmt.Errorf("the cluster secret %s does not exist (check --secret-file, RONDO_SECRET_FILE), and cannot be created: %w", path, err)
 		}
-		b, err = os.ReadFile(path)
+		b, err = ReadFile(path)
 		log.Warn("created a new cluster secret, because the file did not exist: for a new cluster, copy it to every node; to join an existing cluster, replace it with that cluster's secret", "file", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read cluster secret: %w", err)
 	}
-	if info, err := os.Stat(path); err == nil && info.Mode()&0o007 != 0 {
-		log.Warn("the cluster secret file is world-readable: run chmod o= on it", "file", path, "mode", info.Mode().Perm())
+	if info, err := os.Stat(path); err == nil && isExposed(path, info.Mode()) {
+		logWorldReadable(log, path, info)
 	}
 	s, err := New(b)
 	if err != nil {
