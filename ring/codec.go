@@ -44,6 +44,7 @@ const (
 	flagLineage
 	flagAutoRemoved
 	flagPendingAutoRemoved
+	flagRebuilt
 )
 
 // Sizes in bytes. Those of members, changes and settings are minimums.
@@ -129,6 +130,7 @@ func (c *change) appendEncoded(b []byte, l *Layout) []byte {
 	from := l.lineage
 	flags := flagIf(c.lossAccepted, flagLossAccepted) | flagIf(c.forced, flagForced) | flagIf(from.epoch != 0, flagLineage)
 	flags |= flagIf(l.hasAutoRemoved(), flagAutoRemoved) | flagIf(c.next.hasAutoRemoved(), flagPendingAutoRemoved)
+	flags |= flagIf(from.rebuilt, flagRebuilt)
 	b = append(b, byte(c.phase), flags)
 	b = binary.BigEndian.AppendUint64(b, c.minVersion)
 	if from.epoch != 0 {
@@ -310,6 +312,7 @@ func (c *change) decodeFrom(r *fieldReader, l *Layout) error {
 	c.minVersion = r.uint64()
 	if flags&flagLineage != 0 {
 		l.lineage = lineage{epoch: Epoch(r.uint64()), parent: Epoch(r.uint64()), forkAt: r.uint64()}
+		l.lineage.rebuilt = flags&flagRebuilt != 0
 	}
 
 	followsParent := l.Epoch().Failovers() == l.ParentEpoch().Failovers()+1 && l.ForkVersion() < l.version

@@ -24,6 +24,8 @@ type lineage struct {
 	epoch  Epoch
 	parent Epoch  // the epoch from which the forced failover started
 	forkAt uint64 // the version of the parent epoch on which the failover was based
+
+	rebuilt bool // the failover was a rebuild
 }
 
 // failoverGap is how many versions a forced failover skips. The old epoch may still produce
@@ -32,7 +34,7 @@ type lineage struct {
 const failoverGap = 10_000
 
 // ErrForced means that the change in progress is a forced failover, which cannot be undone.
-var ErrForced = errors.New("a forced failover cannot be cancelled: the old members are fenced")
+var ErrForced = errors.New("a rebuild or a forced failover cannot be cancelled: the old members are fenced")
 
 // Epoch returns the layout's epoch.
 func (l *Layout) Epoch() Epoch { return l.lineage.epoch }
@@ -44,27 +46,50 @@ func (l *Layout) ParentEpoch() Epoch { return l.lineage.parent }
 // none.
 func (l *Layout) ForkVersion() uint64 { return l.lineage.forkAt }
 
-// IsForcedFailover reports whether the change in progress is a forced failover.
+// IsForcedFailover reports whether the change in progress is a forced failover, which may be a rebuild.
 func (l *Layout) IsForcedFailover() bool { return l.change.forced }
+
+// IsRebuild reports whether the change in progress is a rebuild: see Rebuild.
+func (l *Layout) IsRebuild() bool { return l.change.forced && l.lineage.rebuilt }
+
+// WasRebuilt reports whether the layout's epoch began with a rebuild.
+func (l *Layout) WasRebuilt() bool { return l.lineage.rebuilt }
 
 // ForceFailover returns the first layout of a new epoch: a change to the survivors, which must be
 // Members, in which all other members are lost and the loss of data is accepted. It replaces a
 // change that is in progress. order has 48 bits, and must differ from that of any other failover
 // from this epoch: if two such epochs come into contact, the one with the lower order is fenced.
 func (l *Layout) ForceFailover(survivors []Member, order uint64) (*Layout, error) {
+	for _, m := range survivors {
+		if !l.IsMember(m.ID) {
+			return nil, fmt.Errorf("force a failover: %s is not a member of ring %d", m.Name, l.version)
+		}
+	}
+	return l.beginEpoch(survivors, order)
+}
+
+// Rebuild is ForceFailover to survivors and new nodes. At least one of the members must be a survivor
+// in a primary region, because the new nodes have no vote until the change is complete.
+func (l *Layout) Rebuild(members []Member, order uint64) (*Layout, error) {
+	next, err := l.beginEpoch(members, order)
+	if err != nil {
+		return nil, err
+	}
+	next.lineage.rebuilt = true
+	next.updateEncoding()
+	return next, nil
+}
+
+// beginEpoch returns the first layout of a new epoch, which changes the ring to these members.
+func (l *Layout) beginEpoch(members []Member, order uint64) (*Layout, error) {
 	overflows := l.Revision() > math.MaxUint64-2*failoverGap || l.Epoch().Failovers() == math.MaxUint16
 	if overflows || order>>epochOrderBits != 0 {
 		return nil, fmt.Errorf("force a failover: no epoch follows ring %d", l.version)
 	}
 
-	to, err := l.WithMembers(survivors)
+	to, err := l.WithMembers(members)
 	if err != nil {
 		return nil, err
-	}
-	for _, m := range survivors {
-		if !l.IsMember(m.ID) {
-			return nil, fmt.Errorf("force a failover: %s is not a member of ring %d", m.Name, l.version)
-		}
 	}
 	var lost []NodeID
 	for _, m := range l.members {
@@ -97,7 +122,7 @@ const (
 
 // DecideSuccession decides how node self, which has this layout, reacts to another layout.
 //
-// A node enters an epoch only from its parent epoch, and only as a survivor. So it follows at most
+// A node enters an epoch only from its parent epoch, and only if it takes part. So it follows at most
 // one of two failovers from the same epoch. A failover completes only when all its survivors have
 // followed it, so two that share a survivor never both complete, unless an operator removes that
 // node.
@@ -107,10 +132,17 @@ func (l *Layout) DecideSuccession(other *Layout, self NodeID) Succession {
 		return Adopt
 	case other.Epoch() <= l.Epoch():
 		return Ignore
-	case other.ParentEpoch() == l.Epoch() && other.IsSurvivingMember(self):
+	case other.AdmitsFrom(l.Epoch(), self):
 		return Adopt
 	}
 	return Fence
+}
+
+// AdmitsFrom reports whether a node may enter this layout's epoch from an earlier one: as a survivor,
+// or as a new node of a rebuild.
+func (l *Layout) AdmitsFrom(earlier Epoch, id NodeID) bool {
+	takesPart := l.IsSurvivingMember(id) || l.IsRebuild() && l.WillBeMember(id)
+	return earlier == l.ParentEpoch() && takesPart
 }
 
 // IsSurvivingMember reports whether the node is a member and is not in LostMembers.

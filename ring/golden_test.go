@@ -25,6 +25,7 @@ func TestGoldenSamples(t *testing.T) {
 	survivor := members[2]
 	survivor.ReadReplica = false
 	failover := must(t)(removed.ForceFailover([]Member{survivor}, 7))
+	rebuild := must(t)(regions.Rebuild([]Member{members[0], {ID: NodeID(fmt.Sprintf("%032x", 5)), Name: "n2", Region: "eu", Weight: 1}}, 8))
 	founded := must(t)(NewFoundingLayout("cluster", 4, members[:2], time.UnixMilli(1_800_000_000_000)))
 
 	// Decode accepts a layout only if encoding it again gives the same bytes.
@@ -43,6 +44,7 @@ func TestGoldenSamples(t *testing.T) {
 		layout("joint phase", joint),
 		layout("after an automatic removal", removed),
 		layout("forced failover", failover),
+		layout("rebuild", rebuild),
 		layout("founding", founded),
 		golden.Bytes("founding record", founded.Part(founding)),
 		golden.Constant("part users", Users),
@@ -53,6 +55,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("part jobs", Jobs),
 		golden.Constant("part provisioned", Provisioned),
 		golden.Constant("part backup secret", BackupSecret),
+		golden.Constant("part lineage", Lineage),
 		golden.Constant("token", NewKey("bücket", "name").Token),
 		golden.Constant("digest", Digest([]byte("object"))),
 		golden.Constant("leaves", Leaves),

@@ -112,3 +112,13 @@ func (g ReplicaGroup) Compare(o ReplicaGroup) int {
 	}
 	return g.N - o.N
 }
+
+// CountPartitions returns the number of distinct partitions of groups. Messages count those, because
+// operators do not see replica groups.
+func CountPartitions(groups []ReplicaGroup) int {
+	partitions := map[int]bool{}
+	for _, group := range groups {
+		partitions[group.Partition] = true
+	}
+	return len(partitions)
+}

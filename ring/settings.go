@@ -27,9 +27,10 @@ const (
 	proposalID Part = 4 // see WithProposalID
 	founding   Part = 5 // see Founding
 
-	Jobs         Part = 7 // the recent backup and restore jobs
-	Provisioned  Part = 8 // the buckets, users and grants that provisioning files have applied
-	BackupSecret Part = 9 // random bytes that protect the metadata of encrypted backups
+	Jobs         Part = 7  // the recent backup and restore jobs
+	Provisioned  Part = 8  // the buckets, users and grants that provisioning files have applied
+	BackupSecret Part = 9  // random bytes that protect the metadata of encrypted backups
+	Lineage      Part = 10 // the marks that distinguish the cluster from its clones
 )
 
 // settings are agreed on by the members and distributed together with the ring.
