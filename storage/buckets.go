@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,20 @@ func (l *ListingIndex) HadKeys(bucket string) (bool, error) {
 // keys. It reads one key per bucket and partition.
 func (l *ListingIndex) Buckets(limit int) ([]string, error) {
 	return l.buckets(context.Background(), limit)
+}
+
+// BucketsWithValues returns all buckets in which a key has a value, in no order. While the keys are
+// being counted after a start, it reads the index, and also returns those that only had one.
+func (l *ListingIndex) BucketsWithValues(ctx context.Context) (buckets []string, err error) {
+	if !l.live.known.Load() {
+		return l.buckets(ctx, math.MaxInt)
+	}
+	for bucket, count := range l.live.byBucket.Load().Range {
+		if count.(*atomic.Int64).Load() > 0 {
+			buckets = append(buckets, bucket.(string))
+		}
+	}
+	return buckets, nil
 }
 
 // buckets is Buckets, but stops when ctx ends.

@@ -240,7 +240,11 @@ func putListingAndGCEntries(batch *leveldb.Batch, keyBuf []byte, key ring.Key, g
 func (o *Objects) applyInMemory(c stagedChange) {
 	w := c.write
 	state := o.groups.getOrCreate(w.group)
-	state.setLeafHash(ring.Leaf(w.key.Token), c.newLeafHash)
+	if ring.IsHiddenBucket(w.key.Bucket) {
+		state.setLeafHashWithoutSector(ring.Leaf(w.key.Token), c.newLeafHash)
+	} else {
+		state.setLeafHash(ring.Leaf(w.key.Token), c.newLeafHash)
+	}
 
 	if c.value == nil {
 		o.db.cache.Set(w.key.Token, w.dataKey, absentValue)

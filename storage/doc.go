@@ -36,6 +36,7 @@
 //	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths
 //	FieldIndexes  field_index.go: secondary indexes
 //	MerkleTrees   tree.go, leaves.go, rebuild.go, regroup.go, scrub.go: anti-entropy and scrubbing
+//	              sectors.go: digests for incremental backups
 //	ListingIndex  listing.go, buckets.go: key names and counts by bucket
 //	Recovery      recovery.go: which replica groups count in read quorums
 //	Promises      promises.go, promise_waivers.go: the Paxos acceptor state of linearizable buckets

@@ -51,13 +51,22 @@ type fieldIndex struct {
 	keysScanned atomic.Int64 // progress of build
 }
 
+// The flags in the definition of an index.
+const (
+	indexComplete    = 1 << iota
+	indexLongEntries // without it, values were truncated at shortEntryValueLen
+)
+
+// shortEntryValueLen is the length at which values were truncated before format 5.
+const shortEntryValueLen = 2048
+
 // putDefinition adds the index's record.MetaFieldIndex record to a batch.
 func (x *fieldIndex) putDefinition(batch *leveldb.Batch, complete bool) {
-	flag := byte(0)
+	flags := byte(indexLongEntries)
 	if complete {
-		flag = 1
+		flags |= indexComplete
 	}
-	batch.Put(record.FieldIndexKey(x.id), record.AppendBucketAndName([]byte{flag}, x.bucket, x.fields))
+	batch.Put(record.FieldIndexKey(x.id), record.AppendBucketAndName([]byte{flags}, x.bucket, x.fields))
 }
 
 // indexesOfBucket returns the indexes that writes to a bucket must update. It is called for every
@@ -98,11 +107,11 @@ func (f *FieldIndexes) idExists(id uint64) bool {
 // wrong, so load drops all indexes, and the next SetIndexes rebuilds them.
 func (f *FieldIndexes) load() error {
 	byBucket := map[string][]*fieldIndex{}
-	var drops leveldb.Batch
+	var changes leveldb.Batch
 	prefixLen := len(record.MetadataKey(record.MetaFieldIndex))
 	err := f.db.scanMetadata(record.MetaFieldIndex, func(dbKey, value []byte) error {
 		if f.db.skippedRecords {
-			drops.Delete(dbKey)
+			changes.Delete(dbKey)
 			return nil
 		}
 		bucket, names, err := record.ParseBucketAndName(value[min(len(value), 1):])
@@ -110,15 +119,43 @@ func (f *FieldIndexes) load() error {
 			return f.db.reportCorruptMetadata(fmt.Errorf("%q is %x", dbKey, value))
 		}
 		index := &fieldIndex{id: binary.BigEndian.Uint64(dbKey[prefixLen:]), bucket: bucket, fields: names}
-		index.complete.Store(value[0] == 1)
+		index.complete.Store(value[0]&indexComplete != 0)
+		if value[0]&indexLongEntries == 0 {
+			if keep, err := f.upgrade(index, &changes); !keep {
+				return err
+			}
+		}
 		byBucket[bucket] = append(byBucket[bucket], index)
 		return nil
 	})
 	f.byBucket.Store(&byBucket)
-	if err != nil || drops.Len() == 0 {
+	if err != nil || changes.Len() == 0 {
 		return err
 	}
-	return f.db.writeSynced(&drops)
+	return f.db.writeSynced(&changes)
+}
+
+// upgrade keeps an index without indexLongEntries if none of its values was truncated. Otherwise queries
+// would miss those entries, so it drops the index, and the next SetIndexes rebuilds it.
+func (f *FieldIndexes) upgrade(index *fieldIndex, changes *leveldb.Batch) (keep bool, err error) {
+	err = f.db.scan(util.BytesPrefix(record.AppendFieldKey(nil, index.id, "")), func(dbKey, value []byte) error {
+		if _, _, err := record.ParseFieldEntry(dbKey, value); err != nil {
+			return f.db.reportCorruptMetadata(err)
+		}
+		if binary.BigEndian.Uint16(value) == shortEntryValueLen {
+			return errStopScan
+		}
+		return nil
+	})
+	if errors.Is(err, errStopScan) {
+		changes.Delete(record.FieldIndexKey(index.id))
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	index.putDefinition(changes, index.complete.Load())
+	return true, nil
 }
 
 // resumeBackgroundTasks continues the builds and cleanups that the previous run did not finish.

@@ -9,8 +9,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -69,7 +71,7 @@ func TestFieldIndex(t *testing.T) {
 	require.True(t, dropped, "dropped")
 	update(t, s, person(2), vclock.Sibling{Tombstone: true})
 	update(t, s, person(3), jsonValue(`[]`))
-	long := strings.Repeat("long", 600)
+	long := strings.Repeat("long", 900)
 	update(t, s, person(4), jsonValue(`{"age":"%s"}`, long+"1"))
 	update(t, s, person(4), jsonValue(`{"age":"%s"}`, long+"2")) // the entry is the same
 	wantConsistent(t, s)
@@ -85,6 +87,33 @@ func TestFieldIndex(t *testing.T) {
 	assert.Equal(t, "005", got[len(got)-2])
 	mustSetIndexes(t, s, nil)
 	wantConsistent(t, s)
+	mustClose(t, s)
+}
+
+func TestOldIndexIsRebuiltOnlyIfItHasTruncatedValues(t *testing.T) {
+	cfg := Config{Dir: t.TempDir(), CacheBytes: -1}
+	wanted := map[string][]string{"people": {"age", "name"}}
+	s := mustOpen(t, cfg)
+	mustSetIndexes(t, s, wanted)
+	const stringOverhead = 3
+	update(t, s, person(1), jsonValue(`{"age":1,"name":"%s"}`, strings.Repeat("x", shortEntryValueLen-stringOverhead)))
+	wantConsistent(t, s)
+	var old leveldb.Batch
+	for _, index := range s.Indexes().indexesOfBucket("people") {
+		old.Put(record.FieldIndexKey(index.id), record.AppendBucketAndName([]byte{indexComplete}, index.bucket, index.fields))
+	}
+	require.NoError(t, s.Indexes().db.writeSynced(&old))
+	mustClose(t, s)
+
+	s = mustOpen(t, cfg)
+	assert.Len(t, findKeys(t, s, "age", "", "\xff", false), 1)
+	assert.Nil(t, s.Indexes().get("people", "name"))
+	mustSetIndexes(t, s, wanted)
+	wantConsistent(t, s)
+	mustClose(t, s)
+
+	s = mustOpen(t, cfg)
+	assert.Len(t, findKeys(t, s, "name", "", "\xff", false), 1)
 	mustClose(t, s)
 }
 

@@ -51,7 +51,7 @@ type groupState struct {
 	nonEmptyLeaves atomic.Int64
 	root           atomic.Uint64 // the XOR of all leaves
 
-	sectorChanges []atomic.Uint32 // how often a leaf of each sector was set
+	sectors []sectorState
 
 	timestamps gcTimestamps
 	promise    groupPromise
@@ -99,9 +99,9 @@ func (t *groupTable) getOrCreate(group ring.ReplicaGroup) *groupState {
 		return state
 	}
 	slot.CompareAndSwap(nil, &groupState{
-		group:         group,
-		leaves:        make([]atomic.Uint64, t.leavesPerGroup),
-		sectorChanges: make([]atomic.Uint32, t.leavesPerGroup/ring.LeavesPerSector),
+		group:   group,
+		leaves:  make([]atomic.Uint64, t.leavesPerGroup),
+		sectors: make([]sectorState, t.leavesPerGroup/ring.LeavesPerSector),
 	})
 	return slot.Load()
 }
@@ -164,21 +164,32 @@ func (t *groupTable) leafHash(group ring.ReplicaGroup, leaf int) uint64 {
 // leafHash returns the hash of a leaf, which is numbered over the whole ring.
 func (g *groupState) leafHash(leaf int) uint64 { return g.leaves[leaf%len(g.leaves)].Load() }
 
-// setLeafHash changes a leaf in memory. The caller holds the leaf's stripe.
+// setLeafHash changes a leaf and its sector in memory. The caller holds the leaf's stripe.
 func (g *groupState) setLeafHash(leaf int, hash uint64) {
+	sector := g.sectorOf(leaf)
+	atomicXOR(&sector.digest, g.leafHash(leaf)^hash)
+	sector.changes.Add(1)
+	g.setLeafHashWithoutSector(leaf, hash)
+}
+
+// setLeafHashWithoutSector is setLeafHash for a change that backups must not notice.
+func (g *groupState) setLeafHashWithoutSector(leaf int, hash uint64) {
 	old := g.leaves[leaf%len(g.leaves)].Swap(hash)
-	g.sectorChanges[leaf%len(g.leaves)/ring.LeavesPerSector].Add(1)
-	for { // other leaves change concurrently
-		root := g.root.Load()
-		if g.root.CompareAndSwap(root, root^old^hash) {
-			break
-		}
-	}
+	atomicXOR(&g.root, old^hash) // other leaves change concurrently
 	switch {
 	case old == 0 && hash != 0:
 		g.nonEmptyLeaves.Add(1)
 	case old != 0 && hash == 0:
 		g.nonEmptyLeaves.Add(-1)
+	}
+}
+
+func atomicXOR(target *atomic.Uint64, mask uint64) {
+	for {
+		old := target.Load()
+		if target.CompareAndSwap(old, old^mask) {
+			return
+		}
 	}
 }
 

@@ -86,13 +86,17 @@ func (s *Store) RotateIncarnation() {
 		actor = binary.BigEndian.Uint64(random[:])
 	}
 	s.incarnation.id.Store(actor)
-	s.log.Info("new store incarnation", "incarnation", fmt.Sprintf("%016x", actor))
+	s.log.Debug("new store incarnation", "incarnation", fmt.Sprintf("%016x", actor))
 }
 
 // Starts returns the numbers of the latest starts, newest first. The upper 32 bits of a number are
 // the Unix time in seconds, and are greater than those of the previous start. The lower 32 bits are
 // random, so that two starts from the same disk state differ.
 func (s *Store) Starts() []uint64 { return s.dir.Identity().Starts }
+
+// CopyID returns a number that changes whenever the store is opened from a copy of its directory, or after a
+// rollback. Block-level snapshots look like the original.
+func (s *Store) CopyID() uint64 { return s.dir.Identity().CopyID }
 
 // startTime returns the Unix time in a start number.
 func startTime(start uint64) uint64 { return start >> 32 }

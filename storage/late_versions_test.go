@@ -281,3 +281,31 @@ func TestLateDeleteOfExistingValueIsAccepted(t *testing.T) {
 	merge(t, s, key, deleted)
 	wantSiblings(t, s, key, "-")
 }
+
+// Owners collect a tombstone at different times, so a restore may not have read one that is still here.
+func TestRestoredVersionReplacesOnlyStableTombstone(t *testing.T) {
+	restored, _ := vclock.Object{}.Put(5, vclock.Clock{}, vclock.Sibling{Value: []byte("saved"), Time: 40, Precedence: vclock.Weak})
+	for name, test := range map[string]struct {
+		old  vclock.Sibling
+		want []string
+	}{
+		"stable tombstone": {vclock.Sibling{Time: 30, Tombstone: true}, []string{"saved"}},
+		"expired value":    {vclock.Sibling{Time: 10, Expiry: 30, Value: []byte("old")}, []string{"saved"}},
+		"recent tombstone": {vclock.Sibling{Time: 31, Tombstone: true}, []string{"saved", "-"}},
+		"live value":       {vclock.Sibling{Time: 10, Value: []byte("old")}, []string{"saved", "old"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := mustOpen(t, Config{Dir: t.TempDir()})
+			defer mustClose(t, s)
+			key := testKey(1)
+			update(t, s, key, test.old)
+			for _, stable := range []uint64{30, 50} { // the second message is a late duplicate
+				require.NoError(t, s.Tombstones().SetClosed(s.Trees().Groups(), stable))
+				require.NoError(t, s.Tombstones().SetStable(s.Trees().Groups(), stable))
+				merge(t, s, key, restored)
+				wantSiblings(t, s, key, test.want...)
+			}
+			wantConsistent(t, s)
+		})
+	}
+}

@@ -129,7 +129,8 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 		}
 	}
 	incoming := received
-	if state := o.groups.get(w.group); mayContainCollectedVersions(state, old, received) {
+	state := o.groups.get(w.group)
+	if mayContainCollectedVersions(state, old, received) {
 		incoming, err = o.withoutCollectedVersions(state, w.key, old, received)
 		objectsMissing = errors.Is(err, errObjectsMissing)
 		if err != nil && !objectsMissing {
@@ -146,7 +147,11 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if asReceived && !dropsSiblings && supersedes(incoming, old) {
 		w.newValue = append(w.newValue, encoded...) // saves encoding it again
 	} else {
-		result = vclock.MergeObjects(old, incoming)
+		kept := old
+		if state != nil {
+			kept = old.YieldToRestore(incoming, state.timestamps.stable.Load())
+		}
+		result = vclock.MergeObjects(kept, incoming)
 		if lastWriteWins {
 			result = result.KeepNewestSibling()
 		}

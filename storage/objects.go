@@ -91,6 +91,16 @@ func (o *Objects) Get(key ring.Key) (object []byte, digest uint64, err error) {
 	return object, digest, nil
 }
 
+// ReadSize returns about how many bytes Get would read, at a fraction of its cost; see lookup.DB.ReadSize.
+func (o *Objects) ReadSize(key ring.Key, negligible int) int {
+	if !o.db.refs.acquire() {
+		return 0
+	}
+	defer o.db.refs.release()
+	var keyBuf [256]byte
+	return o.db.ReadSize(record.AppendDataKey(keyBuf[:0], key), negligible)
+}
+
 // fillCache caches a value that was read from the database, unless a write may have replaced it.
 // generation is that of the key's stripe before the read.
 func (o *Objects) fillCache(key ring.Key, dbKey, value []byte, generation uint64) {

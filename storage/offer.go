@@ -62,7 +62,8 @@ func (o *Objects) isObsolete(key ring.Key, version vclock.Sibling, stored vclock
 	if stored.Clock.Contains(version.Dot) {
 		return true
 	}
-	if o.settings.LastWriteWins(key.Bucket) && stored.MaxTime() > version.Time {
+	wins := func(other vclock.Sibling) bool { return other.Time > version.Time && !vclock.IsWeak(other) }
+	if o.settings.LastWriteWins(key.Bucket) && slices.ContainsFunc(stored.Siblings, wins) {
 		return true
 	}
 	if !version.IsDelete() {
@@ -70,7 +71,7 @@ func (o *Objects) isObsolete(key ring.Key, version vclock.Sibling, stored vclock
 	}
 	mayBeDeleted := func(value vclock.Sibling) bool {
 		// A later version of a document may still have earlier fields.
-		return !value.IsDelete() && (value.Time <= version.Time || stored.IsDocument())
+		return !value.IsDelete() && (value.Time <= version.Time || vclock.IsWeak(value) || stored.IsDocument())
 	}
 	return !slices.ContainsFunc(stored.Siblings, mayBeDeleted)
 }

@@ -249,10 +249,10 @@ func (s *Store) checkForDataLoss(identity directory.Identity) error {
 		if err := s.recovery.markAllRecovering(reason, dataLost); err != nil {
 			return err
 		}
-		s.log.Error("data was lost; the store starts as a new incarnation and does not count in read quorums until it has synced with the other replicas",
+		s.log.Error("data was lost; this node does not count in read quorums until it has synced with the other replicas",
 			"loss", s.recovery.UnacceptedLossID(), "reason", reason, "dropped", strings.Join(s.db.disk.DroppedRecordMessages(), "; "))
 	case restored:
-		s.log.Warn("the data directory is a copy; the store starts as a new incarnation and does not count in read quorums until it has synced with the other replicas")
+		s.log.Warn("the data directory is a copy; this node does not count in read quorums until it has synced with the other replicas")
 		if err := s.recovery.markAllRecovering("the data directory is a copy of an older state", dataOutdated); err != nil {
 			return err
 		}
@@ -291,6 +291,9 @@ func (s *Store) loadPartitions(partitions int) error {
 		return err
 	}
 	if err := s.indexes.load(); err != nil {
+		return err
+	}
+	if err := s.trees.startExcludingHiddenObjects(); err != nil {
 		return err
 	}
 	s.db.partitions.Store(int64(partitions))

@@ -97,7 +97,7 @@ func (m *MerkleTrees) rebuildOutdatedPartitions() error {
 		}
 	}
 	if outdated > 0 && corruption == nil {
-		m.db.log.Info("rebuilt Merkle trees and listing index", "repaired", repaired)
+		m.db.log.Info("rebuilt the indexes for repairs and listings", "repaired", repaired)
 	}
 	return corruption
 }

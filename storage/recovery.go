@@ -225,11 +225,11 @@ func (r *Recovery) SetState(groups []ring.ReplicaGroup, state GroupState, reason
 	if err := r.excludeFromReadQuorums(groups, reason, dataOutdated); err != nil {
 		return err
 	}
-	message := "replica groups do not count in read quorums until their data is transferred"
+	message := "partitions on this node do not count in read quorums until their data is transferred"
 	if state == Evicting {
-		message = "replica groups do not count in read quorums while they are evicted"
+		message = "partitions on this node do not count in read quorums while they are handed over"
 	}
-	r.db.log.Info(message, "groups", len(groups), "reason", reason)
+	r.db.log.Info(message, "partitions", ring.CountPartitions(groups), "reason", reason)
 	return nil
 }
 
@@ -241,7 +241,7 @@ func (r *Recovery) markRecovering(groups []ring.ReplicaGroup, reason string, kin
 	if err := r.excludeFromReadQuorums(groups, reason, kind); err != nil {
 		return err
 	}
-	r.db.log.Warn("replica groups do not count in read quorums until they have synced with the other replicas", "groups", len(groups), "reason", reason)
+	r.db.log.Warn("partitions on this node do not count in read quorums until they have synced with the other replicas", "partitions", ring.CountPartitions(groups), "reason", reason)
 	return nil
 }
 
@@ -323,7 +323,7 @@ func (r *Recovery) updateExcludedSet(operation string, incomplete []ring.Replica
 	}
 	previous := r.current.Swap(nil)
 	if previous != nil {
-		r.db.log.Info("all replica groups count in read quorums again", "after", previous.reason)
+		r.db.log.Info("all partitions on this node count in read quorums again", "after", previous.reason)
 	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -103,40 +102,6 @@ func (m *MerkleTrees) Root(group ring.ReplicaGroup) uint64 {
 // while it is being rebuilt. It does no I/O.
 func (m *MerkleTrees) TreeReady(group ring.ReplicaGroup) bool {
 	return m.groups.isValid(group) && m.groups.treesReady(group.Partition)
-}
-
-// SectorDigests returns the digests and change counts of the sectors in the given ascending partitions,
-// for the buckets with n replicas. It omits sectors in which both are 0. Change counts can be compared only
-// while runID is the same. ready is false if a tree is being rebuilt.
-func (m *MerkleTrees) SectorDigests(partitions []int, n int) (sectors []api.SectorDigest, runID uint64, ready bool) {
-	// Wait for the writes that readers can already see, but that have not updated their leaves yet.
-	m.db.drainWrites(0, ring.Leaves)
-
-	for _, partition := range partitions {
-		group := ring.ReplicaGroup{Partition: partition, N: n}
-		if !m.TreeReady(group) {
-			return nil, 0, false
-		}
-		if state := m.groups.get(group); state != nil {
-			sectors = state.appendSectorDigests(sectors)
-		}
-	}
-	return sectors, m.groups.runID, true
-}
-
-func (g *groupState) appendSectorDigests(dst []api.SectorDigest) []api.SectorDigest {
-	first := g.group.Partition * len(g.sectorChanges)
-	for i := range g.sectorChanges {
-		// The count is read first, so that it never includes a change that the digest lacks.
-		sector := api.SectorDigest{Sector: uint16(first + i), Changes: g.sectorChanges[i].Load()}
-		for leaf := range ring.LeavesPerSector {
-			sector.Digest ^= g.leaves[i*ring.LeavesPerSector+leaf].Load()
-		}
-		if sector.Digest != 0 || sector.Changes != 0 {
-			dst = append(dst, sector)
-		}
-	}
-	return dst
 }
 
 // loadLeaves loads all leaves, and determines which partitions must be rebuilt.

@@ -6,9 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
+	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -20,15 +19,12 @@ const MaxDepth = 100
 // about 200 bytes of memory, however short it is.
 const MaxFields = 100_000
 
-// addOperator is the only operator of patches.
-const addOperator = "$add"
-
 // Errors of Put and Patch. The document is unchanged after each of them.
 var (
 	// ErrInvalid means that a value or a patch is not a valid JSON object.
 	ErrInvalid = errors.New("not a document")
 
-	// ErrUnknownOperator means that a name in a patch looks like a mistyped operator.
+	// ErrUnknownOperator means that an object in a patch looks like a mistyped addition.
 	ErrUnknownOperator = errors.New("unknown operator")
 
 	// ErrTooManyFields means that the document would have more than MaxFields fields.
@@ -36,6 +32,12 @@ var (
 
 	// ErrNotNumber means that an operand or the result of an addition is not a 64-bit integer.
 	ErrNotNumber = errors.New("cannot add")
+
+	// ErrOutOfBounds means that the result of an addition would violate its "$min" or "$max".
+	ErrOutOfBounds = errors.New("out of bounds")
+
+	// ErrUnpatchable means that the value to patch is malformed, or exceeds the limits of a document.
+	ErrUnpatchable = errors.New("the current value cannot be patched")
 
 	// ErrNotObject means that the value to patch is not a JSON object.
 	ErrNotObject = errors.New("the value is not a JSON object, so it has no fields to change: replace it with PUT")
@@ -71,19 +73,32 @@ func (d *Document) Put(version Version, value []byte, covered vclock.Clock) (err
 }
 
 // PatchJSON applies a patch to a plain JSON object, for buckets that do not store documents. The patch
-// is as for Document.Patch.
+// is as for Document.Patch, except that "$min" and "$max" may limit the result of an addition.
 func PatchJSON(value, patch []byte) ([]byte, error) {
 	first := Version{Dot: vclock.Dot{Actor: 1, Counter: 1}, Time: 1}
 	second := Version{Dot: vclock.Dot{Actor: 1, Counter: 2}, Time: 2}
 
 	var d Document
-	if err := d.Put(first, value, vclock.Clock{}); err != nil || len(value) == 0 {
+	if !bytes.HasPrefix(bytes.TrimSpace(value), []byte("{")) {
 		return nil, ErrNotObject
 	}
-	if err := d.Patch(second, patch); err != nil {
+	if err := d.Put(first, value, vclock.Clock{}); err != nil {
+		return nil, fmt.Errorf("%w (%v): replace it with PUT", ErrUnpatchable, err)
+	}
+	parsedPatch, err := parsePatch(patch)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.applyPatch(second, parsedPatch); err != nil {
 		return nil, err
 	}
 	return d.AppendJSON(nil), nil
+}
+
+// CheckPatch returns an error if PatchJSON would reject a patch whatever the value is.
+func CheckPatch(patch []byte) error {
+	_, err := parsePatch(patch)
+	return err
 }
 
 // Clear removes everything from the document.
@@ -93,20 +108,20 @@ func (d *Document) Clear(version Version) {
 }
 
 // Patch applies a JSON merge patch (RFC 7396), in which null removes a field. As an extension,
-// {"$add": n} adds an integer to a field, which counts as 0 if it does not exist. To name a field that
-// begins with "$", double that character. Any other such name, and the empty one, is an error.
+// {"$add": n} adds an integer to a field, which counts as 0 if it does not exist. An object that looks
+// like a mistyped addition is an error, and so are bounds, which merging could not keep.
 func (d *Document) Patch(version Version, patch []byte) error {
-	parsedPatch, err := parseJSONObject(patch, "a patch is a JSON object with the fields to change")
+	parsedPatch, err := parsePatch(patch)
 	if err != nil {
 		return err
 	}
-	if _, isAddition := parsedPatch.children[addOperator]; isAddition {
-		return fmt.Errorf(`%w: name the field to add to, as in {"visits":{"$add":1}}`, ErrInvalid)
+	if parsedPatch.hasBounds() {
+		return errBoundsInMerge
 	}
-	if err := parsedPatch.checkPatchNames(); err != nil {
-		return err
-	}
+	return d.applyPatch(version, parsedPatch)
+}
 
+func (d *Document) applyPatch(version Version, parsedPatch jsonValue) error {
 	root, err := d.root.patch(version, parsedPatch)
 	if err != nil {
 		return err
@@ -137,46 +152,6 @@ func (f field) countFields() (n int) {
 		}
 	}
 	return n
-}
-
-// asAddOperand returns n if the value has the form {"$add": n}.
-func (p *jsonValue) asAddOperand() (number []byte, ok bool) {
-	n, ok := p.children[addOperator]
-	return n.text, ok && len(p.children) == 1
-}
-
-// checkPatchNames rejects mistyped operators. If they were taken for fields, an object would replace
-// the counter that the client meant to add to.
-func (p *jsonValue) checkPatchNames() error {
-	if _, isAddition := p.asAddOperand(); isAddition {
-		return nil
-	}
-	for name, child := range p.children {
-		if name == "" {
-			return fmt.Errorf(`%w "": a shell removes $add inside double quotes, so put the patch in single quotes; to write a field with an empty name, use PUT`, ErrUnknownOperator)
-		}
-		if strings.HasPrefix(name, "$") && !strings.HasPrefix(name, "$$") {
-			return fmt.Errorf(`%w %s: the only one is {"$add":N}, with nothing else in its object; to change a field with this name, write %s`, ErrUnknownOperator, quoteName(name), quoteName("$"+name))
-		}
-		if err := child.checkPatchNames(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// escapeName returns the name that stands for a field in a patch.
-func escapeName(name string) string {
-	if strings.HasPrefix(name, "$") {
-		return "$" + name
-	}
-	return name
-}
-
-// unescapeName returns the field that a name in a patch stands for. The patch must have passed
-// checkPatchNames.
-func unescapeName(name string) string {
-	return strings.TrimPrefix(name, "$")
 }
 
 // removeCovered returns the field after version has removed the changes that a clock contains.
@@ -229,7 +204,7 @@ func (f field) assign(version Version, value jsonValue) field {
 // version assigns an empty one.
 func (f field) asObject(version Version) field {
 	f.children = maps.Clone(f.children)
-	if len(f.assignments) == 0 || f.assignments[0].value[0] != '{' {
+	if !f.isAssignedObject() {
 		f.assignments = []assignment{{version, []byte("{}")}}
 		f.sums = removeSums(f.sums, version)
 	}
@@ -244,13 +219,12 @@ func (f field) patch(version Version, patch jsonValue) (field, error) {
 	if patch.children == nil {
 		return f.assign(version, patch), nil
 	}
-	if n, adds := patch.asAddOperand(); adds {
-		return f.addInteger(version, n)
+	if patch.isAddition() {
+		return f.addInteger(version, patch)
 	}
 	result := f.asObject(version)
-	for name, patch := range patch.children {
-		name = unescapeName(name)
-		child, err := result.children[name].patch(version, patch)
+	for _, name := range slices.Sorted(maps.Keys(patch.children)) { // the error must not depend on chance
+		child, err := result.children[name].patch(version, patch.children[name])
 		if err != nil {
 			return f, fmt.Errorf("%s: %w", quoteName(name), err)
 		}
@@ -262,23 +236,21 @@ func (f field) patch(version Version, patch jsonValue) (field, error) {
 	return result, nil
 }
 
-// addInteger returns the field after version has added an integer, given as JSON.
-func (f field) addInteger(version Version, number []byte) (field, error) {
-	delta, err := strconv.ParseInt(string(number), 10, 64)
+// addInteger returns the field after version has applied an addition to it.
+func (f field) addInteger(version Version, patch jsonValue) (field, error) {
+	add, err := patch.parseAddition()
 	if err != nil {
-		return f, fmt.Errorf("%w %s: use an integer from -2⁶³ to 2⁶³-1", ErrNotNumber, number)
+		return f, err
 	}
 	current, ok := f.integerValue()
 	if !ok {
 		return f, fmt.Errorf("%w: the value is not a 64-bit integer", ErrNotNumber)
 	}
-	overflows := delta > 0 && current > math.MaxInt64-delta
-	underflows := delta < 0 && current < math.MinInt64-delta
-	if overflows || underflows {
-		return f, fmt.Errorf("%w %d to %d: the sum overflows 64 bits", ErrNotNumber, delta, current)
+	if err := add.checkResult(current); err != nil {
+		return f, err
 	}
 
-	f.sums = withAddition(f.sums, version, delta)
+	f.sums = withAddition(f.sums, version, add.delta)
 	return f, nil
 }
 
@@ -291,6 +263,9 @@ func (f field) integerValue() (n int64, ok bool) {
 	if len(f.assignments) > 0 {
 		var err error
 		n, err = strconv.ParseInt(string(f.assignments[0].value), 10, 64)
+		if err != nil && f.hasAdditionToWeakValue() {
+			return f.sumOfAdditions(), true
+		}
 		if err != nil {
 			return 0, false
 		}

@@ -25,6 +25,18 @@ type Document struct {
 type Version struct {
 	Dot  vclock.Dot
 	Time uint64 // hybrid timestamp, in nanoseconds since 1970
+
+	// Weak marks the assignments of a version with the precedence vclock.Weak. They lose against all
+	// concurrent changes, even after a patch has carried them into a normal version.
+	Weak bool
+}
+
+// rank orders concurrent changes: the highest wins. It is never 0.
+func (v Version) rank() uint64 {
+	if v.Weak {
+		return 1
+	}
+	return v.Time
 }
 
 // field is one value in a document, with all its descendants. The document itself is the root field.
@@ -116,7 +128,7 @@ func (f field) hasAssignment(d vclock.Dot) bool {
 }
 
 func compareNewestFirst(a, b assignment) int {
-	return cmp.Or(cmp.Compare(b.Time, a.Time), b.Dot.Compare(a.Dot))
+	return cmp.Or(cmp.Compare(b.rank(), a.rank()), cmp.Compare(b.Time, a.Time), b.Dot.Compare(a.Dot))
 }
 
 // exists reports whether the field or any of its descendants is visible to readers.
@@ -137,7 +149,7 @@ func (f field) exists() bool {
 func (f field) lastModified() uint64 {
 	t := f.lastAdditionTime()
 	if len(f.assignments) > 0 {
-		t = max(t, f.assignments[0].Time)
+		t = max(t, f.assignments[0].rank())
 	}
 	for _, child := range f.children {
 		t = max(t, child.lastModified())
@@ -145,10 +157,21 @@ func (f field) lastModified() uint64 {
 	return t
 }
 
+// hasAdditionToWeakValue reports whether a client has added to a field whose value is weak. Unless that
+// value is an integer, the addition was concurrent, and replaces it.
+func (f field) hasAdditionToWeakValue() bool {
+	return len(f.assignments) > 0 && f.assignments[0].Weak && f.lastAdditionTime() > 0
+}
+
+// isAssignedObject reports whether the winning assignment has made the field an object.
+func (f field) isAssignedObject() bool {
+	return len(f.assignments) > 0 && f.assignments[0].value[0] == '{' && !f.hasAdditionToWeakValue()
+}
+
 // isObject reports whether the field reads as an object. If one client has made it an object and
 // another has concurrently assigned something else, the later change wins.
 func (f field) isObject() bool {
-	if len(f.assignments) > 0 && f.assignments[0].value[0] == '{' {
+	if f.isAssignedObject() {
 		return true
 	}
 	childrenModified := uint64(0)

@@ -26,7 +26,7 @@ type writer struct {
 
 func (w writer) next(d Document) Version {
 	*w.clock++
-	return Version{vclock.Dot{Actor: w.actor, Counter: d.Seen.NextCounter(w.actor)}, *w.clock}
+	return Version{Dot: vclock.Dot{Actor: w.actor, Counter: d.Seen.NextCounter(w.actor)}, Time: *w.clock}
 }
 
 // failer is a test, or a run of a model.
@@ -86,8 +86,12 @@ func TestMergePatch(t *testing.T) {
 		{`{"a":{"b":2}}`, `{"a":1}`, `{"a":1}`},
 		{`{"a":{"b":2}}`, `{"a":{"b":null}}`, `{"a":{}}`},
 		{`{"n":1.50,"s":"\u00fc<"}`, `{}`, `{"n":1.50,"s":"\u00fc<"}`},
-		{`{"$type":"Cat"}`, `{"$$type":null,"$$schema":"v2","a":{"$$$5":2}}`, `{"$schema":"v2","a":{"$$5":2}}`},
-		{`{"":{"$inc":1}}`, `{"a":{"$$add":1},"b":[{"$ref":1}]}`, `{"":{"$inc":1},"a":{"$add":1},"b":[{"$ref":1}]}`},
+		{`{"$":10,"$$":20}`, `{"$$":21}`, `{"$":10,"$$":21}`},
+		{`{"$":10,"$$":20}`, `{"$$":null}`, `{"$":10}`},
+		{`{"$":10,"$$":20}`, `{"$$":{"$add":1}}`, `{"$":10,"$$":21}`},
+		{`{}`, `{"$version":2,"":1}`, `{"":1,"$version":2}`},
+		{`{}`, `{"a":{"$type":"Cat"},"b":{"$$":2},"c":{"$id":1,"x":2}}`, `{"a":{"$type":"Cat"},"b":{"$$":2},"c":{"$id":1,"x":2}}`},
+		{`{"":{"$inc":1}}`, `{"b":[{"$ref":1}]}`, `{"":{"$inc":1},"b":[{"$ref":1}]}`},
 		{`{"n":5}`, `{"n":{"$add":-7},"m":{"$add":2}}`, `{"m":2,"n":-2}`},
 	} {
 		w := writer{1, new(uint64)}
@@ -96,13 +100,47 @@ func TestMergePatch(t *testing.T) {
 	}
 }
 
+func TestBounds(t *testing.T) {
+	value := []byte(`{"n":5}`)
+	for patch, want := range map[string]string{
+		`{"n":{"$add":-5,"$min":0}}`:         `{"n":0}`,
+		`{"n":{"$add":4,"$min":9,"$max":9}}`: `{"n":9}`,
+		`{"m":{"$add":1,"$max":1}}`:          `{"m":1,"n":5}`,
+	} {
+		got, err := PatchJSON(value, []byte(patch))
+		assert.NoError(t, err, patch)
+		assert.Equal(t, want, string(got))
+	}
+
+	for _, patch := range []string{
+		`{"n":{"$add":-6,"$min":0}}`,
+		`{"n":{"$add":5,"$max":9}}`,
+		`{"n":{"$add":0,"$min":6}}`,
+		`{"new":{"n":{"$add":-1,"$min":0}}}`,
+	} {
+		_, err := PatchJSON(value, []byte(patch))
+		assert.ErrorIs(t, err, ErrOutOfBounds, patch)
+		assert.ErrorContains(t, err, `"n"`)
+		assert.NoError(t, CheckPatch([]byte(patch)))
+		assert.ErrorIs(t, new(Document).Patch(Version{}, []byte(patch)), errBoundsInMerge, patch)
+	}
+
+	for _, bounds := range []string{`"$min":null`, `"$min":"0"`, `"$max":9.5`, `"$min":2,"$max":1`} {
+		assert.Error(t, CheckPatch([]byte(`{"n":{"$add":1,`+bounds+`}}`)), bounds)
+	}
+}
+
 func TestMistypedOperatorIsRejected(t *testing.T) {
 	for _, patch := range []string{
 		`{"n":{"$inc":1}}`,
 		`{"n":{"$ADD":1}}`,
+		`{"n":{"$add ":1}}`,
+		`{"n":{"add":-1,"$min":0}}`,
+		`{"n":{"$add":-1},"$min":0}`,
 		`{"n":{"\u0024inc":1}}`,
 		`{"n":{"":1}}`,
-		`{"n":{"$add":1,"$max":9}}`,
+		`{"n":{"$inc":1,"$max":9}}`,
+		`{"n":{"$max":9}}`,
 		`{"n":{"$add":1,"max":9}}`,
 		`{"$inc":{"n":1}}`,
 		`{"new":{"n":{"$inc":1}}}`,
@@ -463,4 +501,13 @@ func TestOnlyObjectsCanBePatched(t *testing.T) {
 		_, err := PatchJSON(value, []byte(`{"a":1}`))
 		assert.ErrorIs(t, err, ErrNotObject, "%q", value)
 	}
+}
+
+func TestPatchRenamesNoField(t *testing.T) {
+	_, err := PatchJSON([]byte(`{"\ud83d":1,"\ud83e":2}`), []byte(`{"x":1}`))
+	assert.ErrorIs(t, err, ErrUnpatchable)
+
+	patched, err := PatchJSON([]byte(`{"\uFFFD\ud83d\ude00":1}`), []byte(`{"x":1}`))
+	require.NoError(t, err)
+	assert.JSONEq(t, `{"\uFFFD\ud83d\ude00":1,"x":1}`, string(patched))
 }

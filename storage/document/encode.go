@@ -116,11 +116,20 @@ func (p *expiredPart) wire(c *wire.Codec, t *versionTable) {
 	p.root.wire(c, t, 0)
 }
 
+// weakBit is set in the encoded time of a weak version. Timestamps never reach it.
+const weakBit = 1 << 63
+
 func (v *Version) wire(c *wire.Codec) {
 	actor := uint64(v.Dot.Actor)
+	time := v.Time
+	if v.Weak {
+		time |= weakBit
+	}
 	c.Fixed64(&actor)
 	c.Uvarint(&v.Dot.Counter)
-	c.Fixed64(&v.Time)
+	c.Fixed64(&time)
+	v.Time = time &^ weakBit
+	v.Weak = time&weakBit != 0
 	v.Dot.Actor = vclock.Actor(actor)
 }
 

@@ -60,7 +60,7 @@ func (d *Document) hide(versions vclock.Clock, at uint64) {
 func (d Document) allFields() field { return unionOf(d.root, d.expired.root) }
 
 // DecodeAll decodes concurrent versions of one key, for Join. It undoes Expire in a version if another
-// one had extended the TTL. Its errors wrap ErrCorrupt.
+// one had extended the TTL, and empties overruled versions. Its errors wrap ErrCorrupt.
 func DecodeAll(versions []vclock.Sibling) ([]Document, error) {
 	decoded := make([]Document, len(versions))
 	for i := range versions {
@@ -68,6 +68,10 @@ func DecodeAll(versions []vclock.Sibling) ([]Document, error) {
 		decoded[i], err = Decode(versions[i].Value)
 		if err != nil {
 			return nil, err
+		}
+		if versions[i].IsOverruled(versions) {
+			// Only its own fields go. It must still hide what was deleted before it.
+			_, decoded[i].root = decoded[i].root.split(vclock.Clock{}.With(versions[i].Dot))
 		}
 	}
 
@@ -125,9 +129,12 @@ func (f field) removePatched(version Version, patch jsonValue) field {
 	if patch.children == nil {
 		return f.remove(version)
 	}
+	if patch.isAddition() { // its operators do not name fields
+		return f
+	}
 	result := field{assignments: f.assignments, sums: f.sums}
 	for name, child := range f.children {
-		if change, patched := patch.children[escapeName(name)]; patched {
+		if change, patched := patch.children[name]; patched {
 			child = child.removePatched(version, change)
 		}
 		result.setChild(name, child)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	"github.com/rondodb/rondo/internal/jsontext"
 )
@@ -46,9 +47,9 @@ func parseNextValue(text []byte, depth int, fieldsLeft *int) (value jsonValue, r
 			return value, nil, ErrTooManyFields
 		}
 		quoted, afterName := cutValue(rest)
-		var name string
-		if err := json.Unmarshal(quoted, &name); err != nil {
-			return value, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+		name, err := parseName(quoted)
+		if err != nil {
+			return value, nil, err
 		}
 		rest = skipSeparator(afterName, ":")
 		value.children[name], rest, err = parseNextValue(rest, depth+1, fieldsLeft)
@@ -59,6 +60,25 @@ func parseNextValue(text []byte, depth int, fieldsLeft *int) (value jsonValue, r
 	rest = rest[1:]
 	value.text = text[:len(text)-len(rest)]
 	return value, rest, nil
+}
+
+// parseName decodes the name of a field. It refuses invalid Unicode, which package json replaces with U+FFFD:
+// that would rename the field, and could merge it with another.
+func parseName(quoted []byte) (name string, err error) {
+	if err := json.Unmarshal(quoted, &name); err != nil {
+		return "", fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	const replacement = "\uFFFD"
+	decoded := strings.Count(name, replacement)
+	if decoded == 0 {
+		return name, nil
+	}
+	source := strings.ReplaceAll(string(quoted), `\\`, " ")
+	written := strings.Count(source, replacement) + strings.Count(strings.ToLower(source), `\ufffd`)
+	if decoded > written {
+		return "", fmt.Errorf("%w: the field name %s is not valid Unicode", ErrInvalid, quoteName(name))
+	}
+	return name, nil
 }
 
 // skipSeparator removes leading white space and separators.

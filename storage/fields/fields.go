@@ -16,7 +16,7 @@ const (
 	maxFields        = 8    // per index
 	maxIndexes       = 32   // per bucket; a DynamoDB table needs up to 26
 	maxPathLen       = 255  // bytes in the path of a field, without quotes and escapes
-	maxEntryValueLen = 2048 // bytes of a value in an entry; see IndexEntry
+	maxEntryValueLen = 3100 // bytes of a value in an entry, enough for DynamoDB's longest strings; see IndexEntry
 )
 
 // SplitDefinitions returns the index definitions in a bucket's settings, which has one per line.

@@ -215,8 +215,8 @@ func TestOrderOfLongValues(t *testing.T) {
 		e, _ := IndexEntry(string(appendString(nil, strings.Repeat("x", length)+end)), key)
 		return e
 	}
-	assert.LessOrEqual(t, entry(2046, "a", "2"), entry(2046, "b", "1"), "the last byte within the limit does not decide")
-	assert.GreaterOrEqual(t, entry(2047, "a", "2"), entry(2047, "b", "1"), "beyond the limit, the key does not decide")
+	assert.LessOrEqual(t, entry(3098, "a", "2"), entry(3098, "b", "1"), "the last byte within the limit does not decide")
+	assert.GreaterOrEqual(t, entry(3099, "a", "2"), entry(3099, "b", "1"), "beyond the limit, the key does not decide")
 }
 
 // Each write to a bucket with an index does this, while it holds the key.
@@ -293,7 +293,7 @@ func TestExpansionOfAQueryIsBounded(t *testing.T) {
 // Queries derive an entry from the full value, and must arrive at the stored one.
 func TestEntryValuesMatchTheFullValues(t *testing.T) {
 	indexes := []string{"a", "a,b", "b,a", "a,missing", "a,c"}
-	for _, length := range []int{0, 2040, 2045, 2046, 2047, 5000} {
+	for _, length := range []int{0, 3092, 3097, 3098, 3099, 5000} {
 		value := `{"a":"` + strings.Repeat("x", length) + `","b":-1.5,"c":null}`
 		o := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: []byte(value)}}}
 		for i, got := range EntryValues(o, indexes) {

@@ -65,6 +65,7 @@ type ListingEntry struct {
 
 // ListingEntryOf returns the listing entry of an object.
 func ListingEntryOf(object vclock.Object) ListingEntry {
+	object = object.HideOverruled()
 	entry := ListingEntry{State: object.State()}
 	if entry.State == vclock.Deleted {
 		return ListingEntry{}

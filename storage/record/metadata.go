@@ -68,7 +68,7 @@ const (
 	// rejected.
 	MetaDivergent = "divergent/"
 
-	// MetaFieldIndex + index ID(8) holds the definition of a field index: complete(1) bucket 0 fields.
+	// MetaFieldIndex + index ID(8) holds the definition of a field index: flags(1) bucket 0 fields.
 	MetaFieldIndex = "fields/"
 )
 

@@ -14,7 +14,8 @@ func TestGoldenSamples(t *testing.T) {
 	named, err := ParseID("client/019b3a5c-7e00-7a31-9c0e-5f0c81d2a417")
 	require.NoError(t, err)
 	lock := Lock{Txn: TxnID{N: 3, Slot: "s", Revision: 1}, Began: 2, Since: 3, Patience: 4, createdTombstone: true}
-	write := TxnWrite{Version: vclock.Sibling{Time: 5, Expiry: 6, ContentType: "t", Value: []byte("v")}, ID: named}
+	write := TxnWrite{Version: vclock.Sibling{Time: 5, Expiry: 6, ContentType: "t", Value: []byte("v")}}
+	write.reserved = [3]uint64{named.client, named.uuid[0], named.uuid[1]}
 	golden.Check(t,
 		golden.Wire("lock", lock),
 		golden.Wire("release", Step{Lock: lock, Release: true, Write: &write}),

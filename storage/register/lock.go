@@ -31,6 +31,10 @@ type Lock struct {
 	// Patience is the age of the lock at which any request may abort the attempt.
 	Patience time.Duration
 
+	// WallClock is the leader's own clock when it set the lock, in nanoseconds since 1970. ApplyStep fills
+	// it in. Locks in older data directories have none.
+	WallClock uint64
+
 	// createdTombstone means that the version was created only to carry the lock, and deletes nothing.
 	createdTombstone bool
 }
@@ -39,13 +43,18 @@ var errCorruptLock = errors.New("the lock of a register is corrupt")
 
 // Wire encodes or decodes the lock. The encoding is stored on disk.
 func (l *Lock) Wire(c *wire.Codec) {
-	c.Bools(&l.createdTombstone)
+	hasWallClock := l.WallClock != 0
+	c.Bools(&l.createdTombstone, &hasWallClock)
 	wire.Int(c, &l.Txn.N, 1, ring.MaxReplicas)
 	wire.Text(c, &l.Txn.Slot)
 	c.Fixed64(&l.Txn.Revision)
 	c.Fixed64(&l.Began)
 	c.Fixed64(&l.Since)
 	wire.Int(c, &l.Patience, 0, time.Hour)
+	if hasWallClock {
+		c.Fixed64(&l.WallClock)
+		c.Check(l.WallClock != 0, "empty wall clock")
+	}
 }
 
 // IsOlderThan reports whether the lock has priority over another one. All nodes agree on that.
@@ -84,7 +93,9 @@ func checkUnlocked(object vclock.Object) error {
 // TxnWrite is what a committed transaction writes to one register.
 type TxnWrite struct {
 	Version vclock.Sibling // its Time is the revision of the transaction
-	ID      ID             // the idempotency key, in one write of the transaction; otherwise zero
+
+	// reserved has no effect. In older data directories, it may hold an idempotency key.
+	reserved [3]uint64
 }
 
 // Wire encodes or decodes the write. The encoding is stored on disk.
@@ -94,9 +105,9 @@ func (w *TxnWrite) Wire(c *wire.Codec) {
 	c.Uvarint(&w.Version.Expiry)
 	wire.Text(c, &w.Version.ContentType)
 	c.Bytes(&w.Version.Value)
-	c.Uvarint(&w.ID.client)
-	c.Uvarint(&w.ID.uuid[0])
-	c.Uvarint(&w.ID.uuid[1])
+	for i := range w.reserved {
+		c.Uvarint(&w.reserved[i])
+	}
 }
 
 // Step locks or releases a register. It is safe to apply it any number of times, and arbitrarily late.
@@ -138,9 +149,6 @@ func ApplyStep(object vclock.Object, ballot Ballot, wallClock, after uint64, ste
 	if isHolder && step.Write != nil && current.Time < step.Write.Version.Time {
 		current = step.Write.Version
 		meta.addMark(ChangeMark{ballot, current.Time})
-		if step.Write.ID != (ID{}) {
-			meta.addRequest(completedRequest{ID: step.Write.ID, revision: current.Time, expiry: current.Expiry})
-		}
 	}
 
 	// An owner that has collected a tombstone would discard every version with its timestamp.
@@ -148,11 +156,14 @@ func ApplyStep(object vclock.Object, ballot Ballot, wallClock, after uint64, ste
 	if current.Time == 0 || mayBeCollected || current.Expired(wallClock) {
 		step.Lock.createdTombstone = current.Tombstone
 		current = vclock.Sibling{Tombstone: true, Time: max(wallClock, current.Time+1, after+1)}
-		meta.addMark(ChangeMark{ballot, current.Time})
+		if !step.Lock.createdTombstone { // the value has expired
+			meta.addMark(ChangeMark{ballot, current.Time})
+		}
 	}
 
 	current.Lock = nil
 	if !step.Release {
+		step.Lock.WallClock = wallClock
 		current.Lock = wire.Marshal(nil, &step.Lock)
 	}
 	meta.trim(wallClock, current.Tombstone)
@@ -160,24 +171,10 @@ func ApplyStep(object vclock.Object, ballot Ballot, wallClock, after uint64, ste
 	return withVersion(object, ballot, current)
 }
 
-// FindRequest returns the revision that an earlier request with an ID has given to an existing register,
-// or 0 if there was no such request. Like ApplyChange, it fails with ErrForgotten or ErrAhead.
-func FindRequest(object vclock.Object, id ID, wallClock uint64) (revision uint64, err error) {
-	meta, err := metadataOf(&object.Siblings[0])
-	if err != nil {
-		return 0, err
-	}
-	original, err := meta.findRequest(id, wallClock)
-	if original == nil {
-		return 0, err
-	}
-	return original.revision, nil
-}
-
 // TxnRevision returns the revision for all writes of a transaction, given the highest revision that they
-// replace. id may be zero.
-func TxnRevision(highest, wallClock uint64, id ID) uint64 {
-	return max(wallClock, highest+1, id.minRevision()+1)
+// replace.
+func TxnRevision(highest, wallClock uint64) uint64 {
+	return max(wallClock, highest+1)
 }
 
 // OnlyLockChanges reports whether replacing one object by another sets or removes a lock, and changes

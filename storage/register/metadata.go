@@ -35,7 +35,8 @@ const maxMarks = 3
 // retried requests, and lets a preempted leader learn whether its proposal was committed. Times are in
 // nanoseconds since 1970.
 type metadata struct {
-	// marks holds the last change with each of the latest ballots, newest first.
+	// marks holds the last change with each of the latest ballots, newest first. A tombstone that only
+	// commits a read, or carries a lock, is not a change.
 	marks []ChangeMark
 
 	// evictedUpTo is the time of the newest ID that was dropped from requests, or that a restored value
@@ -95,6 +96,15 @@ func (m *metadata) addMark(mark ChangeMark) {
 		return
 	}
 	m.marks = slices.Insert(m.marks[:min(len(m.marks), maxMarks-1)], 0, mark)
+}
+
+// lastChange returns the revision of the last change. It is 0 if there is none, or if other owners may
+// already have garbage collected a tombstone with it. after is as for ApplyChange.
+func (m *metadata) lastChange(after uint64) uint64 {
+	if len(m.marks) == 0 || m.marks[0].revision+vclock.MinRegisterTombstoneAge <= after {
+		return 0
+	}
+	return m.marks[0].revision
 }
 
 // findRequest returns the earlier request with an ID. It returns nil if there certainly was none and

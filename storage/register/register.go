@@ -12,13 +12,18 @@ type Condition uint8
 const (
 	Always   Condition = iota // no precondition
 	IfAbsent                  // the key has no value
+	IfExists                  // the key has a value
 	IfMatch                   // the current revision, which may be that of a delete, is Change.Revision
+
+	// IfStillAbsent requires that the key has no value, and was not changed after Change.Revision, which
+	// is 0 if the register did not exist.
+	IfStillAbsent
 )
 
 // Change is a request to the leader of a register.
 type Change struct {
 	Condition Condition
-	Revision  uint64 // the expected revision, for IfMatch
+	Revision  uint64 // the expected revision, for IfMatch and IfStillAbsent
 	ID        ID     // if it is zero, a retry is applied again
 
 	// KeepValue makes the register remember the new value, which must be JSON, so that a retry can
@@ -93,20 +98,23 @@ func ApplyChange(object vclock.Object, ballot Ballot, wallClock, after uint64, c
 		}
 	}
 
-	// advance makes a version the current one, with a new revision.
+	// setCurrent makes a version the current one, with a new revision. advance also records it as a change.
 	changed := false
-	advance := func(version vclock.Sibling) {
+	setCurrent := func(version vclock.Sibling) {
 		version.Time = max(wallClock, current.Time+1, after+1, change.ID.minRevision()+1)
 		current = version
 		changed = true
-		meta.addMark(ChangeMark{ballot, version.Time})
+	}
+	advance := func(version vclock.Sibling) {
+		setCurrent(version)
+		meta.addMark(ChangeMark{ballot, current.Time})
 	}
 	if current.Expired(wallClock) {
 		advance(vclock.Sibling{Tombstone: true})
 	}
 
 	var result Result
-	next, err := change.evaluate(current)
+	next, err := change.evaluate(current, meta.lastChange(after))
 	switch {
 	case errors.Is(err, errCondition):
 		result.ConditionFailed = true
@@ -126,8 +134,12 @@ func ApplyChange(object vclock.Object, ballot Ballot, wallClock, after uint64, c
 	}
 
 	// Even "not found" must be committed, so that an earlier uncommitted write cannot appear later.
-	if current.Time == 0 {
+	isDelete := change.Apply != nil && err == nil
+	switch {
+	case current.Time == 0 && isDelete:
 		advance(vclock.Sibling{Tombstone: true})
+	case current.Time == 0:
+		setCurrent(vclock.Sibling{Tombstone: true})
 	}
 
 	result.Revision = current.Time
@@ -147,7 +159,7 @@ var errCondition = errors.New("the condition does not hold")
 
 // evaluate returns the version that the change produces from the current one, or nil if it changes
 // nothing. If the precondition fails, the error is errCondition.
-func (c *Change) evaluate(current vclock.Sibling) (*vclock.Sibling, error) {
+func (c *Change) evaluate(current vclock.Sibling, lastChange uint64) (*vclock.Sibling, error) {
 	var old *vclock.Sibling
 	if !current.Tombstone {
 		old = &current
@@ -155,7 +167,11 @@ func (c *Change) evaluate(current vclock.Sibling) (*vclock.Sibling, error) {
 	switch {
 	case c.Condition == IfAbsent && old != nil:
 		return nil, errCondition
+	case c.Condition == IfExists && old == nil:
+		return nil, errCondition
 	case c.Condition == IfMatch && (current.Time == 0 || current.Time != c.Revision):
+		return nil, errCondition
+	case c.Condition == IfStillAbsent && (old != nil || lastChange > c.Revision):
 		return nil, errCondition
 	case c.Apply == nil:
 		return nil, nil

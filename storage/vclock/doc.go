@@ -12,5 +12,5 @@
 //     compare digests.
 //
 // Files: clock.go (Dot, Clock), object.go (Sibling, Object, MergeObjects), context.go (Context),
-// token.go (TokenCodec), and encode.go (the binary format).
+// precedence.go (restored versions), token.go (TokenCodec), and encode.go (the binary format).
 package vclock

@@ -23,8 +23,8 @@ const (
 const (
 	// Format is the version of everything that is stored in the directory. A build rejects later
 	// formats, because it would mistake unknown data for corruption. Format 4 has added the locks and
-	// slots of transactions.
-	Format = 4
+	// slots of transactions, and format 5 the precedence of restored versions and longer index entries.
+	Format = 5
 
 	// oldestFormat is that of version 0.1.0, which every later release must read.
 	oldestFormat = 3
@@ -196,6 +196,9 @@ func (d *Directory) RecordStart(now time.Time) error {
 		earlier := identity.Starts[:min(len(identity.Starts), maxStarts-1)]
 		if identity.IsCopy || identity.Salvage != nil {
 			earlier = nil // they do not belong to this state of the data
+		}
+		if identity.IsCopy {
+			identity.CopyID = start
 		}
 		identity.Starts = append([]uint64{start}, earlier...)
 		identity.CleanShutdown = nil

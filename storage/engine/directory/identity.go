@@ -56,6 +56,9 @@ type Identity struct {
 
 	// IsCopy means that the directory is a copy. It is cleared once the database has recorded that.
 	IsCopy bool `json:"copied,omitempty"`
+
+	// CopyID is the number of the last start at which IsCopy was set, or 0 if there was none.
+	CopyID uint64 `json:"copy_id,omitempty"`
 }
 
 // PendingSalvage describes a corrupt database, which must be salvaged instead of opened.

@@ -701,6 +701,12 @@ func BenchmarkGet(b *testing.B) {
 			require.NoError(b, db.Put(keys[n], value, nil))
 		}
 	}
+	b.Run("stored/size", func(b *testing.B) {
+		b.ReportAllocs()
+		for n := 0; b.Loop(); n++ {
+			db.ReadSize(keys[n%stored], minTrackedSize)
+		}
+	})
 	for _, side := range []struct {
 		name string
 		get  func([]byte, *opt.ReadOptions) ([]byte, error)
@@ -719,5 +725,30 @@ func BenchmarkGet(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+func TestReadSize(t *testing.T) {
+	const size = 1 << 20
+	for _, compression := range []opt.Compression{opt.SnappyCompression, opt.NoCompression} {
+		files := memdisk.New()
+		reads := countReads(t, files)
+		s := newSetup(files)
+		s.options.Compression = compression
+		s.options.WriteBuffer = 4 * size
+		db := s.start(t)
+		require.NoError(t, db.Put(nthKey(8), nthValue(8), nil))
+		require.NoError(t, db.CompactRange(util.Range{}))
+		require.NoError(t, db.Put(nthKey(7), make([]byte, size), nil))
+		assert.Equal(t, size, db.ReadSize(nthKey(7), size), "in the memtable")
+		stop(t, db)
+
+		db = s.start(t)
+		assert.InDelta(t, size+500, db.ReadSize(nthKey(7), size), 500, "in a table")
+		want(t, db, nthKey(8), nthValue(8)) // opens its table
+		reads.Store(0)
+		assert.Zero(t, db.ReadSize(nthKey(8), size))
+		assert.Zero(t, reads.Load(), "a small value needs no disk access")
+		stop(t, db)
 	}
 }

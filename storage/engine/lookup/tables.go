@@ -70,7 +70,7 @@ func (c *tableCache) warnAboutEviction() {
 	c.mu.Unlock()
 	advice := "let the process open more files (LimitNOFILE, ulimit -Hn)"
 	if tables < c.cfg.MaxTables {
-		advice = "give the node a larger --cache"
+		advice = "give the node a larger --cache (RONDO_CACHE)"
 	}
 	c.cfg.Logger.Warn("not all tables can stay open, which makes reads and writes slower: "+advice+
 		"; see docs/operations/capacity.md for sizing",

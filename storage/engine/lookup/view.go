@@ -30,21 +30,28 @@ func (v *view) mayBeInMemtable(token uint64) bool {
 	return slices.ContainsFunc(v.writeFilters, func(r *writeFilter) bool { return r.mayContain(token) })
 }
 
+// candidates returns the tables of a level whose range includes a token. For level 0, it returns all.
+func (v *view) candidates(level int, token uint64) []tableSpan {
+	spans := v.levels[level]
+	if level == 0 {
+		return spans
+	}
+	first := sort.Search(len(spans), func(i int) bool { return spans[i].last >= token })
+	end := first
+	for end < len(spans) && spans[end].first <= token {
+		end++
+	}
+	return spans[first:end]
+}
+
 // find returns the newest record of a key in the tables, or the zero record. The first level that has
 // the key has its newest record. In level 0, a table that was added since Open is a flushed memtable,
 // and so newer than all that follow it. The others are in no order, because a salvage puts all tables
 // there.
 func (v *view) find(tables *tableCache, key []byte, token uint64) (newest record, err error) {
 	probe := newProbe(hashOf(key))
-	for level, spans := range v.levels {
-		if level > 0 {
-			before := sort.Search(len(spans), func(i int) bool { return spans[i].last >= token })
-			spans = spans[before:]
-		}
-		for _, s := range spans {
-			if level > 0 && s.first > token {
-				break
-			}
+	for level := range v.levels {
+		for _, s := range v.candidates(level, token) {
 			if token < s.first || token > s.last {
 				continue
 			}

@@ -1,0 +1,81 @@
+package lookup
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// minTrackedSize is the size in bytes from which write filters record the size of a value.
+const minTrackedSize = 256 << 10
+
+// maxCompression is more than snappy can achieve: its best element has 3 bytes, and stands for 64.
+const maxCompression = 22
+
+// ReadSize returns an upper bound of the size of a key's value, without reading it. It may return less
+// for a value below negligible bytes or 256 KiB, and then usually needs no disk access. Replaced values
+// count until they are compacted, and so do neighbors in the same block, which Get would read too. The key
+// must be in Config.KeySpace.
+func (db *DB) ReadSize(key []byte, negligible int) int {
+	token, _ := db.token(key)
+	for {
+		current := db.view.Load()
+		if current == nil {
+			return 0
+		}
+		size, complete := current.readSize(&db.tables, key, token, negligible)
+		if complete || db.view.Load() == current { // otherwise a compaction may have removed a table
+			return size
+		}
+	}
+}
+
+// readSize implements ReadSize. If a table cannot be read, its file size counts, and complete is false.
+// Reporting the error is left to Get.
+func (v *view) readSize(tables *tableCache, key []byte, token uint64, negligible int) (size int, complete bool) {
+	for _, filter := range v.writeFilters {
+		if written, ok := filter.sizes.Load(token); ok {
+			size = max(size, written.(int))
+		}
+	}
+
+	complete = true
+	probe := newProbe(hashOf(key))
+	for level := range v.levels {
+		for _, s := range v.candidates(level, token) {
+			if token < s.first || token > s.last {
+				continue
+			}
+			inTable := 0
+			reader, err := tables.getOrOpenReader(s.table)
+			if err == nil && probe.mayBeIn(reader.filter) {
+				inTable, err = reader.readSize(token, negligible)
+			}
+			if err != nil {
+				inTable = int(s.size)
+				complete = false
+			}
+			size = max(size, inTable)
+		}
+	}
+	return size, complete
+}
+
+// readSize returns the uncompressed size of the largest block that may hold a token. It skips the blocks
+// that are certainly below negligible bytes.
+func (r *tableReader) readSize(token uint64, negligible int) (size int, err error) {
+	first, _ := slices.BinarySearch(r.upperBounds, token)
+	for i := first; i < len(r.upperBounds) && (i == first || r.upperBounds[i-1] == token); i++ {
+		stored := uint64(r.offsets[i+1] - r.offsets[i])
+		if stored*maxCompression < uint64(negligible) {
+			continue
+		}
+		var header [binary.MaxVarintLen32]byte
+		if _, err := r.file.ReadAt(header[:], int64(r.offsets[i])); err != nil {
+			return 0, err
+		}
+		// A compressed block begins with its full length, and any other with 0. No checksum was verified.
+		declared, _ := binary.Uvarint(header[:])
+		size = max(size, int(stored), int(min(declared, stored*maxCompression)))
+	}
+	return size, nil
+}
