@@ -99,7 +99,7 @@ func (c *clientConn) send(r *request, now int64, remaining time.Duration) (t cal
 	if c.pending >= limits.MaxPending || bufferFull {
 		c.mu.Unlock()
 		return callHandle{}, false, &Error{
-			Peer:       c.link.id,
+			peer:       c.link.callee(),
 			Op:         r.op,
 			outcome:    OutcomeOverloaded,
 			notApplied: true,
@@ -216,7 +216,7 @@ func (c *clientConn) expireCalls(now int64, failed []failedCall) []failedCall {
 			c.earliestDeadline = min(c.earliestDeadline, s.deadline)
 			continue
 		}
-		err := &Error{Peer: c.link.id, Op: s.op, outcome: OutcomeTimeout, cause: context.DeadlineExceeded}
+		err := &Error{peer: c.link.callee(), Op: s.op, outcome: OutcomeTimeout, cause: context.DeadlineExceeded}
 		if c.withdrawUnsent(s) {
 			err.notApplied = true
 			err.text = "not sent in time"
@@ -238,7 +238,7 @@ func (c *clientConn) takeAllCalls() (failed []failedCall) {
 		if !s.used {
 			continue
 		}
-		err := &Error{Peer: c.link.id, Op: s.op, outcome: OutcomeError, text: "connection lost", cause: c.err}
+		err := &Error{peer: c.link.callee(), Op: s.op, outcome: OutcomeError, text: "connection lost", cause: c.err}
 		if s.end > c.written {
 			err.outcome = OutcomeUnreachable
 			err.notApplied = true
@@ -263,15 +263,15 @@ func (c *clientConn) deliverResponse(f frame) error {
 	waiting := c.releaseSlot(s, slotIndex(f.id))
 	c.mu.Unlock()
 
-	err := waiting.complete(op, f, c.link.id)
+	err := waiting.complete(op, f, c.link.callee())
 	if err != nil {
-		waiting.fail(&Error{Peer: c.link.id, Op: op, outcome: OutcomeError, text: "malformed response", cause: err})
+		waiting.fail(&Error{peer: c.link.callee(), Op: op, outcome: OutcomeError, text: "malformed response", cause: err})
 	}
 	return err
 }
 
 // complete decodes a response and ends the call with it. After an error the call has not been ended.
-func (c *call) complete(op Op, f frame, from ring.NodeID) error {
+func (c *call) complete(op Op, f frame, from callee) error {
 	if f.op != op {
 		return errMessage
 	}
@@ -281,7 +281,7 @@ func (c *call) complete(op Op, f frame, from ring.NodeID) error {
 			return err
 		}
 		c.fail(&Error{
-			Peer:       from,
+			peer:       from,
 			Op:         op,
 			outcome:    outcomes[remote.outcome],
 			notApplied: remote.notApplied,

@@ -84,7 +84,7 @@ func (c *Client) sendRequest(ctx context.Context, to ring.NodeID, r *request) (c
 		l = c.getOrCreateLink(to)
 	}
 	if err := ctx.Err(); err != nil {
-		return callHandle{}, notSentError(to, r.op, err)
+		return callHandle{}, c.notSentError(to, r.op, err)
 	}
 
 	now := time.Now()
@@ -92,7 +92,7 @@ func (c *Client) sendRequest(ctx context.Context, to ring.NodeID, r *request) (c
 	if deadline, ok := ctx.Deadline(); ok {
 		remaining = deadline.Sub(now)
 		if remaining <= 0 {
-			return callHandle{}, notSentError(to, r.op, context.DeadlineExceeded)
+			return callHandle{}, c.notSentError(to, r.op, context.DeadlineExceeded)
 		}
 	}
 	t, err := l.sendRequest(r, int64(now.Sub(c.createdAt)), remaining)
@@ -103,8 +103,8 @@ func (c *Client) sendRequest(ctx context.Context, to ring.NodeID, r *request) (c
 }
 
 // notSentError returns the error for a request whose context ended before it was sent.
-func notSentError(to ring.NodeID, op Op, cause error) *Error {
-	return &Error{Peer: to, Op: op, outcome: OutcomeTimeout, notApplied: true, text: "not sent", cause: cause}
+func (c *Client) notSentError(to ring.NodeID, op Op, cause error) *Error {
+	return &Error{peer: c.callee(to), Op: op, outcome: OutcomeTimeout, notApplied: true, text: "not sent", cause: cause}
 }
 
 // getOrCreateLink returns the state for a peer, and creates it on first use.
@@ -187,7 +187,7 @@ func (c *Client) roundTrip(ctx context.Context, to ring.NodeID, r *request) ([]b
 	if unsent {
 		text = "not sent in time"
 	}
-	return nil, &Error{Peer: to, Op: r.op, outcome: OutcomeTimeout, notApplied: unsent, text: text, cause: ctx.Err()}
+	return nil, &Error{peer: c.callee(to), Op: r.op, outcome: OutcomeTimeout, notApplied: unsent, text: text, cause: ctx.Err()}
 }
 
 // Connect starts dialing a node that is known to be up, and skips the backoff from earlier failures.
@@ -203,6 +203,29 @@ func (c *Client) Connect(to ring.NodeID) error {
 		c.wakeSweeper()
 	}
 	return err
+}
+
+// Redial starts dialing a node that has no connection, unless the backoff forbids it. Regular calls
+// keep UnreachableFor current while there are no requests.
+func (c *Client) Redial(to ring.NodeID) {
+	l := c.getOrCreateLink(to)
+	if l.conn.Load() != nil {
+		return
+	}
+	// An error means only that no dial is due.
+	if _, err := l.getOrDial(c.now(), OpPing); err == nil {
+		c.wakeSweeper()
+	}
+}
+
+// UnreachableFor returns for how long every dial to a node has failed, and so has every request. It
+// returns 0 until the second failure, because one lost packet can fail a dial. It never blocks.
+func (c *Client) UnreachableFor(to ring.NodeID) time.Duration {
+	l := (*c.links.Load())[to]
+	if l == nil || l.failedDials.Load() < 2 {
+		return 0
+	}
+	return time.Duration(c.now() - l.failingSince.Load())
 }
 
 // Close closes every connection, which fails the pending calls. It returns when all goroutines of

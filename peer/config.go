@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -85,6 +86,9 @@ type Config struct {
 	Logger     *slog.Logger // nil discards the logs
 	Starts     StartRecords // nil disables the detection of rolled-back disks
 	SendBuffer int          // bytes that may wait in one connection's send buffer; default 32 MiB
+
+	// Names has the names by which errors refer to nodes. With nil, they use IDs.
+	Names *nodename.Directory
 
 	// ClusterID returns the cluster's random identity: "" until a ring is known, and then constant. It
 	// may be nil.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -21,9 +22,9 @@ const (
 
 // Error is the error type of all calls of Client.
 type Error struct {
-	Peer ring.NodeID // the node that was called
-	Op   Op
+	Op Op
 
+	peer       callee
 	outcome    string // see Outcome
 	notApplied bool   // see NotApplied
 	newerRing  uint64 // see StaleLayout
@@ -31,13 +32,25 @@ type Error struct {
 	cause      error // see Unwrap
 }
 
+// callee is the node that was called. Its name is looked up only if the error is shown.
+type callee struct {
+	id    ring.NodeID
+	names *nodename.Directory
+}
+
+func (c *Client) callee(id ring.NodeID) callee { return callee{id: id, names: c.config.Names} }
+
+func (l *link) callee() callee { return l.client.callee(l.id) }
+
 // Error names the peer, the op and the reason.
 func (e *Error) Error() string {
-	return e.Op.String() + " on peer " + string(e.Peer) + ": " + e.Reason()
+	return e.Op.String() + " on peer " + e.peer.names.UniqueName(e.peer.id) + ": " + e.Reason()
 }
 
 // Reason says why the call failed, for messages that name the peer themselves.
-func (e *Error) Reason() string {
+func (e *Error) Reason() string { return e.peer.names.ReplaceIDs(e.reasonWithIDs()) }
+
+func (e *Error) reasonWithIDs() string {
 	switch {
 	case e.cause == nil:
 		return e.text

@@ -59,6 +59,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("op forwarded-batch", OpForwardedBatch),
 		golden.Constant("op lock", OpLock),
 		golden.Constant("op finish-txn", OpFinishTxn),
+		golden.Constant("op lease", OpLease),
 		golden.Constant("op part", OpPart),
 		golden.Constant("flag multipart", flagMultipart),
 		golden.Constant("outcome 6", outcomes[codeIncomplete]),

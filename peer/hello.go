@@ -14,10 +14,10 @@ import (
 
 // The range of protocol versions that this build speaks. A release that changes a message raises
 // ProtocolMax, and keeps speaking the previous version so that clusters can be upgraded node by
-// node. Versions 1 and 2 were never released, and would take a locked register for corruption.
+// node. Versions 1 to 3 were never released, and would take a restored version for corruption.
 const (
-	ProtocolMin = 3
-	ProtocolMax = 3
+	ProtocolMin = 4
+	ProtocolMax = 4
 )
 
 // next is "1" in a test build that poses as the following release, to test rolling upgrades:
@@ -101,7 +101,7 @@ const (
 	tlsHandshake = 0x16
 )
 
-var errSecured = errors.New("the other node has a cluster secret: start this one with the same --secret-file")
+var errSecured = errors.New("the other node has a cluster secret: start this one with the same --secret-file (RONDO_SECRET_FILE)")
 
 // refusedError means that one side has refused the other's hello.
 type refusedError struct{ text string }
@@ -214,10 +214,12 @@ func negotiateVersion(mine, theirs hello, want ring.NodeID) (version uint64, err
 		return refuse("it belongs to another cluster of the same name (identity %s, not %s)", theirs.identity, mine.identity)
 	case theirs.from == "":
 		return refuse("it has no node id")
+	case theirs.from == mine.from && theirs.to != "" && theirs.to != mine.from:
+		return 0, &refusedError{fmt.Sprintf("node %s has reached itself at the address of node %s: unless it replaces that node, give each node an --advertise address (RONDO_ADVERTISE) that the others can reach", mine.from, theirs.to)}
 	case want != "" && theirs.from != want:
 		return refuse("node %s was expected at this address", want)
 	case theirs.to != "" && theirs.to != mine.from:
-		return refuse("it expects another node (%s) at this address, which is normal after a replacement", theirs.to)
+		return refuse("it expects another node (%s) at this address: unless that node was replaced or has moved, correct its --advertise (RONDO_ADVERTISE)", theirs.to)
 	}
 	return version, nil
 }

@@ -33,6 +33,10 @@ type link struct {
 	dialingReplacement bool   // a replacement for conn is being dialed
 	forgotten          bool   // this link is no longer in Client.links
 
+	// The dials of the ordinary connection that have failed since the last one succeeded. mu guards writes.
+	failedDials  atomic.Int64
+	failingSince atomic.Int64 // when the first of them ended, on the client's clock
+
 	// Counters for PeerStats.
 	bytesIn      atomic.Uint64
 	bytesOut     atomic.Uint64
@@ -53,7 +57,7 @@ func (l *link) sendRequest(r *request, now int64, remaining time.Duration) (call
 	size := r.size()
 	if size > MaxFrame {
 		return callHandle{}, &Error{
-			Peer:       l.id,
+			peer:       l.callee(),
 			Op:         r.op,
 			outcome:    OutcomeError,
 			notApplied: true,
@@ -92,7 +96,7 @@ func (l *link) sendRequest(r *request, now int64, remaining time.Duration) (call
 
 // unreachableError returns the error for a request that was not sent because there is no connection.
 func (l *link) unreachableError(op Op, text string, cause error) *Error {
-	return &Error{Peer: l.id, Op: op, outcome: OutcomeUnreachable, notApplied: true, text: text, cause: cause}
+	return &Error{peer: l.callee(), Op: op, outcome: OutcomeUnreachable, notApplied: true, text: text, cause: cause}
 }
 
 // getOrDial returns the ordinary connection, and starts dialing it if there is none. During the
@@ -317,6 +321,7 @@ func (l *link) onConnected(c *clientConn) bool {
 	l.connects++
 	if c.class == classOrdinary {
 		l.lastLoggedRefusal = ""
+		l.failedDials.Store(0)
 		c.ready.Store(true)
 		if c.replaces != nil {
 			l.dialingReplacement = false
@@ -351,7 +356,10 @@ func (l *link) onClosed(c *clientConn, began int64, connected bool) {
 	if c.replaces != nil && !connected {
 		l.dialingReplacement = false
 	}
-	l.conn.CompareAndSwap(c, nil)
+	wasCurrent := l.conn.CompareAndSwap(c, nil)
+	if wasCurrent && !connected {
+		l.recordFailedDial()
+	}
 	if l.old.CompareAndSwap(c, nil) {
 		return
 	}
@@ -379,6 +387,14 @@ func (l *link) onClosed(c *clientConn, began int64, connected bool) {
 		l.lastLoggedRefusal = text
 		log.Warn("peer connection refused", "peer", l.id, "address", c.addr, "reason", text)
 	}
+}
+
+// recordFailedDial records that there is still no ordinary connection. The caller holds mu.
+func (l *link) recordFailedDial() {
+	if l.failedDials.Load() == 0 {
+		l.failingSince.Store(l.client.now())
+	}
+	l.failedDials.Add(1)
 }
 
 // ignoreClosed drops the error of closing something that is already closed.

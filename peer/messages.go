@@ -35,6 +35,7 @@ const (
 	OpLock           Op = 18 // Call: OpCoordinate for a lock of a transaction
 	OpFinishTxn      Op = 19 // Call: OpCoordinate for a decision or a release of a transaction
 	OpPart           Op = 20 // a part that a multipart request awaits; served by the server itself
+	OpLease          Op = 21 // Call: renew or end the leases of forwarded writes and locks
 )
 
 var opNames = [...]string{
@@ -56,6 +57,7 @@ var opNames = [...]string{
 	OpLock:           "lock",
 	OpFinishTxn:      "finish_txn",
 	OpPart:           "part",
+	OpLease:          "lease",
 }
 
 // String returns the op's name in messages and metrics.

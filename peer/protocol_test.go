@@ -25,18 +25,18 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	require.Equal(t, versionRange{3, 3}, mine)
+	require.Equal(t, versionRange{4, 4}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64
 		// of this build (mine) or of the other one (theirs), where they refuse each other
 		upgrade string
 	}{
-		{theirs: versionRange{2, 2}, upgrade: "theirs"},
-		{theirs: versionRange{1, 3}, version: 3},
-		{theirs: versionRange{1, 9}, version: 3},
-		{theirs: versionRange{3, 3}, version: 3},
-		{theirs: versionRange{4, 9}, upgrade: "mine"},
+		{theirs: versionRange{3, 3}, upgrade: "theirs"},
+		{theirs: versionRange{1, 4}, version: 4},
+		{theirs: versionRange{1, 9}, version: 4},
+		{theirs: versionRange{4, 4}, version: 4},
+		{theirs: versionRange{5, 9}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{

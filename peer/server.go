@@ -207,7 +207,7 @@ func (s *Server) serveConn(nc net.Conn) {
 
 	s.unregister(nc, c)
 	nc.Close()
-	s.logClosed(err, string(c.from))
+	s.logClosed(err, s.config.Names.UniqueName(c.from))
 }
 
 // logClosed logs the end of a connection: refusals and malformed messages as warnings, anything

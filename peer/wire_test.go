@@ -179,6 +179,7 @@ func TestNegotiate(t *testing.T) {
 		{"other name", func(h *hello) { h.cluster = "dev" }, 0, `cluster "dev", not "prod"`},
 		{"other identity", func(h *hello) { h.identity = "two" }, 0, "another cluster of the same name"},
 		{"other node", func(h *hello) { h.from = "cc" }, 0, "node " + string(idB) + " was expected"},
+		{"is this node", func(h *hello) { h.from, h.to = h.to, "cc" }, 0, "has reached itself at the address of node cc"},
 		{"looks for another node", func(h *hello) { h.to = "cc" }, 0, "expects another node (cc)"},
 		{"no node", func(h *hello) { h.from = "" }, 0, "no node id"},
 	}

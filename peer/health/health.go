@@ -127,6 +127,14 @@ func (n *Node) EndRequest(now, sent time.Time, class, outcome string) (breakerOp
 	return false
 }
 
+// CancelRequest replaces EndRequest if the client has given up, which says nothing about the node.
+func (n *Node) CancelRequest(now time.Time) {
+	n.inFlight.Add(-1)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.breaker.recordInconclusive(now)
+}
+
 // RecordConnected records that the node has opened a connection to this one, which closes its
 // circuit breaker.
 func (n *Node) RecordConnected(now time.Time) {

@@ -46,20 +46,22 @@ const (
 	BucketEverStored ID = 38
 	BucketSizes      ID = 39
 
-	// Backups: packages pause and jobs.
+	// Backups: packages pause, jobs and lineage.
 
-	PauseBegin  ID = 44
-	PauseRenew  ID = 45
-	PauseEnd    ID = 46
-	JobProgress ID = 47
-	BackupProbe ID = 48
+	PauseBegin      ID = 44
+	PauseRenew      ID = 45
+	PauseEnd        ID = 46
+	JobProgress     ID = 47
+	BackupProbe     ID = 48
+	LineageInstance ID = 49
 
-	// Monitoring: packages history and advice.
+	// Monitoring: packages history, advice and node.
 
 	HistoryMetrics ID = 50
 	HistoryEvents  ID = 51
 	AdviceActivity ID = 52
 	AdviceSamples  ID = 53
+	HealthReport   ID = 54
 
 	// HTTP requests about another node: package relay.
 
@@ -103,16 +105,18 @@ var methods = map[ID]struct {
 	BucketEverStored: {"bucket_ever_stored", peer.OpControl},
 	BucketSizes:      {"bucket_sizes", peer.OpControl},
 
-	PauseBegin:  {"pause_begin", peer.OpControl},
-	PauseRenew:  {"pause_renew", peer.OpControl},
-	PauseEnd:    {"pause_end", peer.OpControl},
-	JobProgress: {"job_progress", peer.OpControl},
-	BackupProbe: {"backup_probe", peer.OpRepair},
+	PauseBegin:      {"pause_begin", peer.OpControl},
+	PauseRenew:      {"pause_renew", peer.OpControl},
+	PauseEnd:        {"pause_end", peer.OpControl},
+	JobProgress:     {"job_progress", peer.OpControl},
+	BackupProbe:     {"backup_probe", peer.OpRepair},
+	LineageInstance: {"lineage_instance", peer.OpControl},
 
 	HistoryMetrics: {"history_metrics", peer.OpControl},
 	HistoryEvents:  {"history_events", peer.OpControl},
 	AdviceActivity: {"advice_activity", peer.OpControl},
 	AdviceSamples:  {"advice_samples", peer.OpControl},
+	HealthReport:   {"health_report", peer.OpControl},
 
 	RelayStart:  {"relay_start", peer.OpControl},
 	RelayNext:   {"relay_next", peer.OpControl},
