@@ -19,13 +19,19 @@
 //   - A commit stays in its slot until all its writes have been released.
 //   - A key is released without its write only if the attempt can no longer commit.
 //   - What was read under locks is reported only after a commit.
-//   - Clocks affect only who waits, and for how long.
+//   - A transaction is acknowledged only after the keys that its operations write have been released.
+//   - Clocks affect only who waits, for how long, and when values and tokens expire.
 //
 // # Files
 //
 //	request.go      requests and results
 //	manager.go      Manager: construction, admission control and statistics
-//	transaction.go  the three rounds, retries, and reads without locks
+//	transaction.go  one attempt, and its commit
+//	locking.go      the first round, and retries
+//	waiting.go      how long a transaction waits for busy keys
+//	snapshot.go     transactions that only read
+//	release.go      the third round, for which a response waits
+//	token.go        recognizes a request that has committed before
 //	evaluate.go     computes the writes, and checks everything that can reject them
 //	slot.go         the content of a slot, and the reuse of slots
 //	recovery.go     completes and aborts the transactions of other nodes

@@ -1,7 +1,9 @@
 package txn
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
@@ -13,24 +15,14 @@ import (
 // evaluate computes the result and the writes from the registers of all keys. Everything that can reject a
 // write must be checked here, because a release cannot be refused.
 func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *request.Error) {
-	now := version.Nanos(t.m.config.Now())
-	if t.hasIdempotencyKey() {
-		revision, err := register.FindRequest(objects[t.anchor], t.request.ID, now)
-		if err != nil {
-			return Result{}, nil, version.RegisterError(err)
-		}
-		if revision != 0 {
-			return Result{Revision: revision, Replayed: true}, nil, nil
-		}
-	}
-
-	result := Result{Operations: make([]OperationResult, len(objects))}
-	versions := make([]*vclock.Sibling, len(objects)) // nil for the keys that stay unchanged
-	var highest uint64                                // of the revisions that are replaced
-	for i, object := range objects {
+	count := len(t.request.Operations)
+	result := Result{Operations: make([]OperationResult, count)}
+	versions := make([]*vclock.Sibling, count) // nil for the keys that stay unchanged
+	var highest uint64                         // of the revisions that are replaced
+	for i, object := range objects[:count] {
 		op := &result.Operations[i]
 		op.Object = visibleRegister(object.Siblings[0])
-		versions[i], op.Err = t.evaluateOperation(i, op.Object)
+		versions[i], op.Err = t.evaluateOperation(i, object)
 		result.Rejected = result.Rejected || op.Err != nil
 		if versions[i] != nil {
 			highest = max(highest, object.MaxTime())
@@ -42,12 +34,14 @@ func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *re
 	if e := t.checkSize(t.valueBytes(objects, versions)); e != nil {
 		return Result{}, nil, e
 	}
-	if !slices.ContainsFunc(versions, func(v *vclock.Sibling) bool { return v != nil }) {
+	changesKeys := slices.ContainsFunc(versions, func(v *vclock.Sibling) bool { return v != nil })
+	recordsToken := t.hasToken() && !result.Rejected
+	if !changesKeys && !recordsToken {
 		return result, nil, nil
 	}
 
-	result.Revision = register.TxnRevision(highest, now, t.request.ID)
-	if e := t.checkWritable(result.Revision, versions); e != nil {
+	result.Revision = register.TxnRevision(highest, version.Nanos(t.m.config.Now()))
+	if e := t.checkWritable(result.Revision); e != nil {
 		return Result{}, nil, e
 	}
 	var writes []keyWrite
@@ -56,22 +50,29 @@ func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *re
 			continue
 		}
 		next.Time = result.Revision
-		if t.request.Operations[i].isToken() {
-			// Another key may have a revision from a wrong clock, which would delay the token's collection.
-			next.Time = register.TxnRevision(objects[i].MaxTime(), now, t.request.ID)
-		}
-		write := keyWrite{key: t.keys[i], TxnWrite: register.TxnWrite{Version: *next}}
-		if i == t.anchor {
-			write.ID = t.request.ID
+		writes = append(writes, keyWrite{key: t.keys[i], TxnWrite: register.TxnWrite{Version: *next}})
+		result.Operations[i].Object = visibleRegister(*next)
+	}
+	if recordsToken {
+		write, e := t.tokenWrite(objects[t.token], result.Revision)
+		if e != nil {
+			return Result{}, nil, e
 		}
 		writes = append(writes, write)
-		result.Operations[i].Object = visibleRegister(*next)
 	}
 	return result, writes, nil
 }
 
-func (t *transaction) hasIdempotencyKey() bool {
-	return t.anchor >= 0 && t.request.ID != register.ID{}
+// leaderTime returns the current time by the clock of the leader that has locked the key with an index. A TTL
+// counts from there, because that clock also decides when it ends.
+func (t *transaction) leaderTime(i int, locked vclock.Object) (uint64, *request.Error) {
+	lock, err := register.LockOf(locked)
+	if lock == nil {
+		e := request.Reject(api.CodeInternal, "the leader of a key has returned no valid lock")
+		e.Err = err
+		return 0, e
+	}
+	return lock.WallClock + uint64(time.Since(t.lockedAt[i])), nil
 }
 
 // visibleRegister returns a register that has a version without its internal state.
@@ -83,11 +84,12 @@ func visibleRegister(v vclock.Sibling) vclock.Object {
 }
 
 // evaluateOperation returns the version that an operation writes, without a revision, or nil.
-func (t *transaction) evaluateOperation(i int, current vclock.Object) (*vclock.Sibling, error) {
+func (t *transaction) evaluateOperation(i int, stored vclock.Object) (*vclock.Sibling, error) {
 	op := t.request.Operations[i]
 	if op.Evaluate == nil {
 		return nil, nil
 	}
+	current := visibleRegister(stored.Siblings[0])
 	value, err := op.Evaluate(current)
 	if value == nil || err != nil {
 		return nil, err
@@ -99,9 +101,14 @@ func (t *transaction) evaluateOperation(i int, current vclock.Object) (*vclock.S
 		return nil, e
 	}
 
+	leaderNanos, e := t.leaderTime(i, stored)
+	if e != nil {
+		return nil, e
+	}
+	now := func() time.Time { return time.Unix(0, int64(leaderNanos)) }
 	config := &t.m.config
 	ttl := value.EffectiveTTL(config.Buckets.Get(t.keys[i].Bucket))
-	write := version.Write{Now: config.Now, MaxValue: config.MaxValue, Value: *value, TTL: ttl}
+	write := version.Write{Now: now, MaxValue: config.MaxValue, Value: *value, TTL: ttl}
 	var old *vclock.Sibling
 	if current.CountValues() > 0 {
 		old = &current.Siblings[0]
@@ -113,11 +120,11 @@ func (t *transaction) evaluateOperation(i int, current vclock.Object) (*vclock.S
 	return &next, nil
 }
 
-// valueBytes returns the sizes that api.MaxTxnReadBytes and api.MaxTxnWriteBytes limit.
+// valueBytes returns the sizes that api.MaxTxnReadBytes and Request.MaxWriteBytes limit.
 func (t *transaction) valueBytes(objects []vclock.Object, versions []*vclock.Sibling) (read, written int) {
-	for i, op := range t.request.Operations {
+	for i := range versions {
 		read += len(objects[i].Siblings[0].Value)
-		if versions[i] != nil && !op.isToken() {
+		if versions[i] != nil {
 			written += len(versions[i].Value)
 		}
 	}
@@ -129,8 +136,8 @@ func (t *transaction) checkSize(read, written int) *request.Error {
 	if read > api.MaxTxnReadBytes {
 		return readLimitError()
 	}
-	if written > api.MaxTxnWriteBytes {
-		return request.Reject(api.CodeTooLarge, "the transaction would write %d bytes, and the limit is %d MiB: split it, or use smaller values", written, api.MaxTxnWriteBytes>>20)
+	if limit := cmp.Or(t.request.MaxWriteBytes, api.MaxTxnWriteBytes); written > limit {
+		return request.Reject(api.CodeTooLarge, "the transaction would write %d bytes, and the limit is %d MiB: split it, or use smaller values", written, limit>>20)
 	}
 	// The encoded commit holds a second copy of the new values.
 	if !t.request.Memory.TryGrow(t.baseMemory + int64(read+2*written)) {
@@ -144,16 +151,13 @@ func readLimitError() *request.Error {
 }
 
 // checkWritable is the last check before a commit with writes.
-func (t *transaction) checkWritable(revision uint64, versions []*vclock.Sibling) *request.Error {
+func (t *transaction) checkWritable(revision uint64) *request.Error {
 	// This follows the last lock, so a backup in read-only mode meets all locks of a transaction that commits.
 	if reason := t.m.config.ReadOnlyReason(); reason != "" {
 		return request.Reject(api.CodeReadOnly, "%s", reason)
 	}
 	if revision > request.MaxTimestamp {
 		return request.Reject(api.CodeQuorumUnavailable, "this node cannot timestamp the transaction, because its clock is beyond the year 2250: use another node")
-	}
-	if t.hasIdempotencyKey() && versions[t.anchor] == nil {
-		return request.Reject(api.CodeInternal, "operation %d writes nothing, so the idempotency key cannot be recorded", t.anchor)
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ func TestGoldenSamples(t *testing.T) {
 	commit := record{attempt: 1, committed: true, writes: []keyWrite{{key: ring.NewKey("bucket", "name"), TxnWrite: write}}}
 	golden.Check(t,
 		golden.Exact("commit", commit, commit.encode(), decodeRecord),
+		golden.Wire("token", tokenRecord{fingerprint: []byte("0123456789abcdef0123456789abcdef"), revision: 1}),
+		golden.Constant("name of a token", (&Token{User: "u", Name: "n"}).Key(3).Name),
 		golden.Constant("bucket of slots", bucket.TxnSlots(3)),
 		golden.Constant("bucket of tokens", bucket.TxnTokens(3)),
 	)

@@ -30,9 +30,10 @@ const (
 
 // Registers operates on single registers. quorum.TxnRegisters implements it, and documents the methods.
 type Registers interface {
-	Lock(ctx context.Context, key ring.Key, lock register.Lock) (vclock.Object, *request.Error)
+	NewLease(id register.TxnID) *quorum.Lease
+	Lock(ctx context.Context, key ring.Key, lock register.Lock, options quorum.LockOptions) (vclock.Object, *request.Error)
 	Release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error
-	ReadAll(ctx context.Context, keys []ring.Key, memory *budget.Share) ([]vclock.Object, *request.Error)
+	ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Share) ([]vclock.Object, *request.Error)
 
 	SwapSlot(ctx context.Context, key ring.Key, revision uint64, value request.Value, startBy time.Time) (uint64, *request.Error)
 	ReadSlot(ctx context.Context, key ring.Key) (vclock.Object, *request.Error)
@@ -56,7 +57,7 @@ type Config struct {
 	// ReadOnlyReason returns why this node accepts no writes, or "" if it does.
 	ReadOnlyReason func() string
 
-	// Now returns the wall clock, from which revisions and expiry times are derived.
+	// Now returns the wall clock, from which revisions are derived.
 	Now func() time.Time
 
 	// Logger may be nil, which discards all messages.
@@ -66,10 +67,12 @@ type Config struct {
 // Manager coordinates the transactions that this node receives, and cleans up after those of other nodes.
 // It is safe for concurrent use.
 type Manager struct {
-	config       Config
-	registers    Registers
-	keysInFlight *budget.Quota
-	freeSlots    freeSlots
+	config        Config
+	registers     Registers
+	keysInFlight  *budget.Quota
+	freeSlots     freeSlots
+	hangUps       hangUps
+	commitLatency commitLatency
 
 	ctx      context.Context // of background work; ends with Close
 	cancel   context.CancelFunc
@@ -89,11 +92,10 @@ type Stats struct {
 	Failed     uint64 // not applied, for any other reason
 	Unknown    uint64
 
-	Attempts        uint64 // to lock the keys of a transaction
-	Aborts          uint64 // attempts that were aborted for a request that waited on this node
-	PendingReleases uint64 // the sum of Receipt.Pending
-	SlotsCreated    uint64
-	SlotsDeleted    uint64
+	Attempts     uint64 // to lock the keys of a transaction
+	Aborts       uint64 // attempts that were aborted for a request that waited on this node
+	SlotsCreated uint64
+	SlotsDeleted uint64
 
 	// Slots is the number of slots in the cluster at the last sweep, or 0 if another node sweeps.
 	Slots int
@@ -130,9 +132,10 @@ func (m *Manager) updateStats(update func(*Stats)) {
 	update(&m.stats)
 }
 
-// Transact performs a transaction, and retries attempts that others abort until ctx is about to end.
+// Transact performs a transaction, and retries attempts that others abort until quorum.WaitLimit.
 //
-// Errors are of type *request.Error. Their Outcome is api.Unknown only if a commit with writes was sent.
+// Errors are of type *request.Error. Their Outcome is api.Unknown only if a commit with writes was sent,
+// by this request or by the one that it repeats. After a success, all written keys have been released.
 // A rejection by an operation is a result, and not an error.
 func (m *Manager) Transact(ctx context.Context, req Request) (Result, error) {
 	if _, ok := ctx.Deadline(); !ok {
@@ -148,26 +151,44 @@ func (m *Manager) Transact(ctx context.Context, req Request) (Result, error) {
 	return result, nil
 }
 
-func (m *Manager) admitAndRun(ctx context.Context, req Request) (Result, *request.Error) {
+// admit validates a request, and counts its keys as in flight until the caller calls dropReference.
+func (m *Manager) admit(ctx context.Context, req Request) (*transaction, *request.Error) {
 	t, e := m.newTransaction(req)
 	if e != nil {
-		return Result{}, e
+		return nil, e
 	}
 	t.user = request.UserOf(ctx)
 	if !m.keysInFlight.TryAcquire(t.user, len(t.keys)) {
-		return Result{}, request.OverloadedError("too many keys of transactions in flight")
+		return nil, request.OverloadedError("too many keys of transactions in flight")
 	}
 	t.references.Store(1)
+	t.waitUntil = m.waitLimit(ctx, req.StartBy)
+	return t, nil
+}
+
+func (m *Manager) admitAndRun(ctx context.Context, req Request) (Result, *request.Error) {
+	t, e := m.admit(ctx, req)
+	if e != nil {
+		return Result{}, e
+	}
 	defer t.dropReference()
 
-	result, e := t.run(ctx)
+	token, e := t.findTokenWithOtherN(ctx)
+	if e != nil {
+		return Result{}, notApplied(e)
+	}
+	var result Result
+	if isRecorded(token) {
+		result, e = t.replay(ctx, token)
+	} else {
+		result, e = t.run(ctx)
+	}
 	result.Receipt = t.receipt
 	return result, e
 }
 
 func (s *Stats) countOutcome(result *Result, e *request.Error) {
 	s.Attempts += uint64(result.Receipt.Attempts)
-	s.PendingReleases += uint64(result.Receipt.Pending)
 	switch {
 	case e != nil && e.Outcome == api.Unknown:
 		s.Unknown++

@@ -75,8 +75,7 @@ func (m *Manager) release(ctx context.Context, key ring.Key, id register.TxnID, 
 }
 
 // releaseAll releases the keys of a decided attempt in parallel, and returns those for which that has failed.
-// onReleased, unless nil, is called for each of the others.
-func (m *Manager) releaseAll(ctx context.Context, keys []ring.Key, id register.TxnID, decided *slot, onReleased func()) (remaining []ring.Key) {
+func (m *Manager) releaseAll(ctx context.Context, keys []ring.Key, id register.TxnID, decided *slot) (remaining []ring.Key) {
 	var mu sync.Mutex
 	inParallel(keys, func(i int) {
 		e := m.release(ctx, keys[i], id, decided.committedWrite(id, keys[i]))
@@ -85,8 +84,6 @@ func (m *Manager) releaseAll(ctx context.Context, keys []ring.Key, id register.T
 		if e != nil {
 			m.config.Logger.Debug("cannot release a key of a transaction", "bucket", keys[i].Bucket, "slot", id.Slot, "error", e)
 			remaining = append(remaining, keys[i])
-		} else if onReleased != nil {
-			onReleased()
 		}
 	})
 	return remaining
@@ -186,7 +183,7 @@ func (m *Manager) deleteSlot(ctx context.Context, idle register.TxnID) error {
 	for _, write := range current.writes {
 		written = append(written, write.key)
 	}
-	if remaining := m.releaseAll(ctx, written, decidedID, current, nil); len(remaining) > 0 {
+	if remaining := m.releaseAll(ctx, written, decidedID, current); len(remaining) > 0 {
 		return fmt.Errorf("cannot release a key of bucket %s", ring.BucketName(remaining[0].Bucket))
 	}
 

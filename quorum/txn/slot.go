@@ -61,7 +61,7 @@ func (r *record) committedWrite(id register.TxnID, key ring.Key) *register.TxnWr
 		return nil
 	}
 	for i := range r.writes {
-		if compareKeys(r.writes[i].key, key) == 0 {
+		if written := r.writes[i].key; written.Bucket == key.Bucket && written.Name == key.Name { // ring tokens differ in key groups
 			return &r.writes[i].TxnWrite
 		}
 	}
@@ -126,7 +126,7 @@ const maxSlotNameTries = 64
 
 // takeSlot returns the ID for a new attempt, in a slot with n replicas.
 func (m *Manager) takeSlot(ctx context.Context, n int) (register.TxnID, *request.Error) {
-	if id, ok := m.freeSlots.take(n); ok && m.registers.HasMajority(slotKey(id)) {
+	if id, ok := m.freeSlots.take(n); ok && m.isWorthReusing(id) {
 		return id, nil
 	}
 	id := m.chooseNewSlot(n)
@@ -136,6 +136,20 @@ func (m *Manager) takeSlot(ctx context.Context, n int) (register.TxnID, *request
 	}
 	m.updateStats(func(s *Stats) { s.SlotsCreated++ })
 	return created.next, nil
+}
+
+// isWorthReusing reports whether a free slot is as good as a new one. After a failover, another node may
+// lead it, and each commit would hold its locks for an additional round trip. But this node may lead no slots at
+// all, so it looks at a random one first.
+func (m *Manager) isWorthReusing(id register.TxnID) bool {
+	if !m.registers.HasMajority(slotKey(id)) {
+		return false
+	}
+	if m.registers.Leads(slotKey(id)) {
+		return true
+	}
+	leadsOtherSlots := m.registers.Leads(slotKey(register.TxnID{N: id.N, Slot: rand.Text()}))
+	return !leadsOtherSlots
 }
 
 // chooseNewSlot names a slot that does not exist yet. It avoids partitions without a majority, in which a
