@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
@@ -49,8 +50,12 @@ func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budge
 
 	var singles errgroup.Group
 	singles.SetLimit(maxSingleReads)
+	inFlight := semaphore.NewWeighted(api.MaxBatchBytes)
 	for _, r := range c.tryBatchedReads(ctx, reads, succeed) {
+		size := min(int64(r.size), api.MaxBatchBytes)
+		_ = inFlight.Acquire(context.WithoutCancel(ctx), size) // cannot fail; the reads that it waits for end with ctx
 		singles.Go(func() error {
+			defer inFlight.Release(size)
 			if limit.isReached() {
 				fail(r, responseFullError())
 				return nil
@@ -82,12 +87,13 @@ type responseLimit struct {
 	memory   *budget.Share
 	baseline int64 // bytes of memory that the request held before the reads
 	bytes    int64 // of the objects so far
+	refused  bool  // an object did not fit, so reading more would probably be in vain
 }
 
 func (l *responseLimit) isReached() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.bytes >= api.MaxBatchBytes
+	return l.refused || l.bytes >= api.MaxBatchBytes
 }
 
 // add accounts for an object. If it returns an error, the object does not fit, and the client must
@@ -97,6 +103,7 @@ func (l *responseLimit) add(object vclock.Object) *request.Error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.bytes > 0 && l.bytes+size > api.MaxBatchBytes {
+		l.refused = true
 		return responseFullError()
 	}
 	if !l.memory.TryGrow(l.baseline + l.bytes + size) {
@@ -225,6 +232,7 @@ func (r readBatchReply) record() {
 			reply.ReadResult = r.results[i].ReadResult
 			reply.full = r.results[i].HasObject
 			reply.err = r.results[i].Err
+			a.item.size = max(a.item.size, r.results[i].Size)
 		}
 		a.recordReply(reply)
 	}

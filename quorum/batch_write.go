@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -57,14 +58,16 @@ func (c *Coordinator) putBatch(ctx context.Context, writes []*Write) {
 	}
 }
 
+// batchedWrite is a write that is coordinated together with others.
+type batchedWrite struct {
+	*write
+	item *Write
+}
+
 // coordinateBatch coordinates writes with one update of the local store and one message per
 // replica. It calls putSingly, possibly from several goroutines, for each write that it has not
 // started.
 func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSingly func(*Write)) {
-	type batchedWrite struct {
-		*write
-		item *Write
-	}
 	var writes []batchedWrite
 	var updates []storage.Write // parallel to writes
 	size := 0
@@ -85,17 +88,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 		return
 	}
 
-	started := c.startDiskWork(size, func() {
-		c.store.WriteAll(updates)
-		out := &writeBatcher{c: c, seed: writes[0].key.Token}
-		for i := range updates {
-			out.size += len(updates[i].Object)
-		}
-		for i, w := range writes {
-			w.onLocalUpdateDone(ctx, &w.firstRound, updates[i].Object, updates[i].Err, out)
-		}
-		out.flush()
-	})
+	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, writes, updates) })
 	if !started {
 		for _, w := range writes {
 			w.firstRound.cohort.Leave()
@@ -110,6 +103,46 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 		wg.Go(func() { w.completeInBatch(ctx, w.item, putSingly) })
 	}
 	wg.Wait()
+}
+
+// updateInSteps stores and sends the writes of a batch. That takes one step, unless they replace large
+// values: reading all of those could take so long that no write would be acknowledged. It refuses the
+// writes that are left after a third of the time, because after half of it the disk is considered stalled.
+func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, updates []storage.Write) {
+	deadline, _ := ctx.Deadline()
+	lastStart := time.Now().Add(time.Until(deadline) / 3)
+	for len(writes) > 0 {
+		count := c.countForStep(updates)
+		c.store.WriteAll(updates[:count])
+		if time.Now().After(lastStart) {
+			for ; count < len(updates); count++ {
+				updates[count].Err = request.OverloadedError(request.TooManyBytes)
+			}
+		}
+
+		out := &writeBatcher{c: c, seed: writes[0].key.Token}
+		for i := range count {
+			out.size += len(updates[i].Object)
+		}
+		for i, w := range writes[:count] {
+			w.onLocalUpdateDone(ctx, &w.firstRound, updates[i].Object, updates[i].Err, out)
+		}
+		out.flush()
+		writes = writes[count:]
+		updates = updates[count:]
+	}
+}
+
+// countForStep returns how many of the updates replace about api.MaxBatchBytes, which is at least one.
+func (c *Coordinator) countForStep(updates []storage.Write) int {
+	size := 0
+	for i := range updates {
+		size += c.store.ReadSize(updates[i].Key, replica.LargeObject)
+		if size >= api.MaxBatchBytes {
+			return i + 1
+		}
+	}
+	return len(updates)
 }
 
 // completeInBatch waits for the quorum of a batched write, and stores the result in item.
@@ -135,7 +168,7 @@ func (w *write) completeInBatch(ctx context.Context, item *Write, putSingly func
 type batchPlan struct {
 	writePlan
 	item *Write
-	base version.DocumentBase // in a merge bucket
+	base version.ReadBase // if the write has to read first
 }
 
 // planBatch returns the writes that need only one more round, and calls putSingly for the others.
@@ -148,8 +181,8 @@ func (c *Coordinator) planBatch(ctx context.Context, items []*Write, putSingly f
 		switch {
 		case e != nil || !c.canBatch(&p):
 			putSingly(item)
-		case p.target.bucket.Merge:
-			read := &Read{Key: p.target.key, Options: documentReadOptions(p.target, &p.options)}
+		case p.target.bucket.Merge, mayReplaceExpiredValue(&p.value, &p.options):
+			read := &Read{Key: p.target.key, Options: baseReadOptions(p.target, &p.value, &p.options)}
 			reads = append(reads, read)
 			awaitingRead[read] = &batchPlan{writePlan: p, item: item}
 		default:
@@ -160,7 +193,7 @@ func (c *Coordinator) planBatch(ctx context.Context, items []*Write, putSingly f
 	unresolved := c.tryBatchedReads(ctx, reads, func(read *Read, current ReadResult) {
 		p := awaitingRead[read]
 		if c.isExpiredByAnyClock(current) || c.shouldPruneRemovedCounters(p.target, &p.options, current.Object) {
-			putSingly(p.item) // it has to read again: see readDocument
+			putSingly(p.item) // it has to read again: see readBase
 			return
 		}
 		p.base = c.newDocumentBase(p.target.key, current)

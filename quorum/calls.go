@@ -1,7 +1,9 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/rondodb/rondo/peer"
@@ -189,6 +191,10 @@ func (c *Coordinator) callNode(ctx context.Context, op peer.Op, id ring.NodeID, 
 		return nil, err
 	}
 	response, err := c.config.Peers.Call(ctx, id, ringVersion, op, payload)
+	if err != nil && errors.Is(context.Cause(ctx), context.Canceled) {
+		node.CancelRequest(time.Now())
+		return nil, err
+	}
 	c.recordCall(node, id, op, now, err)
 	return response, err
 }
@@ -205,7 +211,7 @@ func (c *Coordinator) recordCall(node *health.Node, id ring.NodeID, op peer.Op, 
 		if layout := c.config.Membership.Layout(); layout != nil {
 			member, _ = layout.Member(id)
 		}
-		c.config.Logger.Warn("a node is not responding; opening its circuit breaker", "node", member.Name, "id", id, "op", op.String(), "outcome", outcome, "error", err)
+		c.config.Logger.Warn("a node is not responding; requests avoid it until it does", "node", cmp.Or(member.Name, string(id)), "op", op.String(), "outcome", outcome, "error", err)
 	}
 
 	if outcome == health.DiskFull || outcome == health.Stale {

@@ -70,11 +70,13 @@
 //	receipt.go, errors.go       receipts and error messages
 //	batch*.go                   many keys with one message per node
 //	list*.go                    listings, range queries and index queries
+//	bucket_names.go             the buckets that a read quorum of every partition holds
 //	digests.go                  digests of the sectors of the ring, for incremental backups
 //	explain.go                  what each replica stores for a key
 //	turns.go                    fairness between competing compare-and-sets
 //	txn_registers.go            locks, releases and slots, for package txn
 //	lock_wait.go, lock_queue.go requests that wait for a locked key
+//	lease.go                    tells leaders which of those requests are still wanted
 //	repropose.go                rewrites registers in the background
 //	tasks.go, pressure.go       background goroutines, and load measurement
 //

@@ -3,6 +3,7 @@ package quorum
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -50,6 +51,10 @@ type memStore struct {
 	gets       atomic.Int64
 	syncs      atomic.Int64
 	background sync.WaitGroup
+
+	large          []ring.Key // ReadSize reports 16 MiB for these, and Get takes time
+	largeReads     int        // in progress
+	peakLargeReads int
 }
 
 type hintName struct {
@@ -160,10 +165,48 @@ func (s *memStore) admit(key ring.Key, old, next vclock.Object, copied bool) err
 	return nil
 }
 
+func (s *memStore) ReadSize(key ring.Key, negligible int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.Contains(s.large, key) {
+		return 16 << 20
+	}
+	if size := len(s.objects[key]); size >= negligible {
+		return size
+	}
+	return 0
+}
+
+func (s *memStore) delayLargeRead(key ring.Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Contains(s.large, key) {
+		return
+	}
+	s.largeReads++
+	s.peakLargeReads = max(s.peakLargeReads, s.largeReads)
+	s.mu.Unlock()
+	time.Sleep(time.Microsecond)
+	s.mu.Lock()
+	s.largeReads--
+	s.mu.Unlock()
+	time.Sleep(time.Microsecond) // so that the other replicas have finished before the next read begins
+	s.mu.Lock()
+}
+
 func (s *memStore) StableTimestamp(ring.Key) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.stable
+}
+
+func (s *memStore) BucketsWithValues(context.Context) (buckets []string, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key := range s.objects {
+		buckets = append(buckets, key.Bucket)
+	}
+	return buckets, nil
 }
 
 func (s *memStore) HadKeys(bucket string) (bool, error) {
@@ -213,6 +256,7 @@ func (s *memStore) read(key ring.Key) ([]byte, uint64, bool) {
 
 func (s *memStore) Get(key ring.Key) ([]byte, uint64, error) {
 	s.gets.Add(1)
+	s.delayLargeRead(key)
 	s.stall()
 	s.mu.Lock()
 	defer s.mu.Unlock()

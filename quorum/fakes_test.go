@@ -482,7 +482,7 @@ func (n *memNode) Call(ctx context.Context, to ring.NodeID, layout uint64, op pe
 			"coordinate": r.serving().HandleForwardedWrite, "list": r.serving().HandleList,
 			"fallback": r.serving().HandleFallback, "write_batch": r.serving().Replica().HandleWriteBatch,
 			"read_batch": r.serving().Replica().HandleReadBatch, "prepare": r.serving().Replica().HandlePrepare,
-			"forwarded_batch": r.serving().HandleForwardedBatch,
+			"forwarded_batch": r.serving().HandleForwardedBatch, "lease": r.serving().HandleLeaseUpdate,
 		}
 		return handle[class](ctx, n.id, layout, slices.Clone(request))
 	})

@@ -53,6 +53,11 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Wire("release", forwardedWrite{key: key, value: request.Value{Bytes: empty}, options: WriteOptions{
 			Barrier: true, user: "u", finishesTxn: true, step: &register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}, Release: true},
 		}}),
+		golden.Wire("lock", forwardedWrite{key: key, value: request.Value{Bytes: empty}, maxWait: 3, options: WriteOptions{
+			Barrier: true, leaseID: 1, maxLockedSize: 2, step: &register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}},
+		}}),
+		golden.Wire("lease update", leaseUpdate{renewed: []leaseID{1}, ended: []leaseID{3}}),
+		golden.Wire("lease status", leaseStatus{queued: []leaseID{1}, revoked: []leaseID{3}}),
 		golden.Wire("restore", forwardedWrite{
 			key:     key,
 			value:   request.Value{ContentType: "t", Bytes: []byte("v"), Expiry: 6, Restore: restore},

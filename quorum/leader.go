@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
@@ -41,6 +42,15 @@ const (
 func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteResult, *request.Error) {
 	t := p.target
 	f := forwarding{c: c, plan: *p, idempotent: p.options.Barrier || p.options.ID != register.ID{}}
+	if p.options.waitUntil.IsZero() {
+		f.plan.options.waitUntil = WaitLimit(ctx, p.options.StartBy)
+	}
+	defer func() {
+		if f.ownLease != nil {
+			f.ownLease.End()
+		}
+	}()
+
 	var known register.Promise // the leader that this node knows
 	var failed tally.Set       // owners that cannot coordinate this write
 	var declined tally.Set     // owners that deny being the leader, since known last changed
@@ -62,6 +72,8 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 
 		response := f.askToLead(ctx, candidate, worstAllowedRole, known.Ballot)
 		switch {
+		case f.hasLostItsPlace(ctx, &response):
+			f.lastErr = response.failure
 		case response.isFinal():
 			return response.result, response.failure
 		case response.failure.Code == api.CodeOverloaded: // a second leader would only add to the load
@@ -85,22 +97,74 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 	return WriteResult{}, e
 }
 
+// hasLostItsPlace reports whether the leader has dropped a write that still wants to wait, because a stall has
+// let its lease expire. A transaction instead starts a new attempt.
+func (f *forwarding) hasLostItsPlace(ctx context.Context, response *forwardResponse) bool {
+	wasDropped := response.isFinal() && isKeyBusy(response.failure) && response.failure.Outcome == api.NotApplied
+	return wasDropped && f.ownLease != nil && ctx.Err() == nil && time.Now().Before(f.plan.options.waitUntil)
+}
+
 // askToLead asks the owner with the given index, which may be this node, to coordinate the write.
 func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole coordinatorRole, deposedBallot register.Ballot) forwardResponse {
 	c := f.c
 	t := f.plan.target
+	owner := t.replicas[index]
+	options := &f.plan.options
+	if options.lease == nil && index != t.self {
+		f.ownLease = c.newLease(randomLeaseID())
+		options.lease = f.ownLease
+	}
+	if options.lease != nil {
+		options.leaseID = options.lease.id
+		if !options.lease.beginRequest(owner) {
+			return f.recordResponse(newForwardResponse(WriteResult{}, request.ContentionError(t.key)))
+		}
+	}
+
 	if index == t.self {
+		if options.lease != nil {
+			defer options.lease.recordResponse(owner)
+		}
 		local := f.plan
 		local.role = worstAllowedRole
 		local.deposedBallot = deposedBallot
 		return f.recordResponse(newForwardResponse(c.coordinate(ctx, &local)))
 	}
 
-	probe := time.AfterFunc(slowLeaderDelay, func() { c.probeLeader(t, index) })
-	defer probe.Stop()
-	response, _ := f.send(ctx, t.replicas[index], worstAllowedRole, deposedBallot)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	lease := options.lease
+	mayFailOver := f.idempotent
+	sentAt := time.Now()
+	slow := time.AfterFunc(slowLeaderDelay, func() {
+		go c.probeLeader(t, index)
+		if mayFailOver && c.awaitSilence(ctx, lease, owner, sentAt) {
+			cancel(context.DeadlineExceeded)
+		}
+	})
+	defer slow.Stop()
+
+	response, responded := f.send(ctx, owner, worstAllowedRole, deposedBallot)
+	if responded {
+		lease.recordResponse(owner)
+	}
 	c.ballots.observePromise(t.replicaGroup(), response.leader)
 	return response
+}
+
+// awaitSilence returns true once another owner should get the remaining time of a write, and false if ctx
+// ends first. Time that the write spends in the queue of its key does not count against the leader, which
+// needs a renewal of the lease to report that.
+func (c *Coordinator) awaitSilence(ctx context.Context, lease *Lease, leader ring.NodeID, sentAt time.Time) bool {
+	deadline, _ := ctx.Deadline()
+	limit := max(deadline.Sub(sentAt)/2, leaseDuration)
+	for pacing.Sleep(ctx, slowLeaderDelay/4) == nil {
+		silence := min(time.Since(sentAt), time.Since(lease.lastSeenQueued(leader)))
+		if silence >= limit || c.suspects.wasAddedAfter(leader, sentAt) {
+			return true
+		}
+	}
+	return false
 }
 
 // checkCanLead returns an error if this node cannot lead, because its own replica would not count:
@@ -243,6 +307,11 @@ func (s *suspectedNodes) has(id ring.NodeID, now time.Time) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return now.Before(s.until[id])
+}
+
+// wasAddedAfter is false for a node that was already a suspect, and was asked for lack of any other.
+func (s *suspectedNodes) wasAddedAfter(id ring.NodeID, at time.Time) bool {
+	return s.has(id, at.Add(suspectDuration))
 }
 
 // add marks a node as a suspect.

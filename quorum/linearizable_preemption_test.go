@@ -88,7 +88,7 @@ func TestRefusedAfterSilence(t *testing.T) {
 		c.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{} })
 		mustWrite(t, owners[1], key, request.Value{Delete: true}, WriteOptions{})
 		_, err = owners[0].coordinator.HandleForwardedWrite(t.Context(), owners[3].id,
-			c.layout.Version(), message.Encode(&forwardedWrite{key, text("late"), options, roleLastResort, anyBallot}, 0))
+			c.layout.Version(), message.Encode(&forwardedWrite{key, text("late"), options, roleLastResort, anyBallot, 0}, 0))
 		require.NoError(t, err)
 		allShow(t, c, key, "late")
 		assert.Equal(t, api.Unknown, refused.Outcome)
@@ -396,7 +396,7 @@ func TestEarlierLeaderCannotRuleOutAProposal(t *testing.T) {
 		go func() { // the third owner takes over for another key of the group
 			time.Sleep(20 * time.Millisecond)
 			_, _ = third.coordinator.HandleForwardedWrite(t.Context(), asker.id, c.layout.Version(),
-				message.Encode(&forwardedWrite{other, text("x"), WriteOptions{}, roleLastResort, anyBallot}, 0))
+				message.Encode(&forwardedWrite{other, text("x"), WriteOptions{}, roleLastResort, anyBallot, 0}, 0))
 		}()
 		if _, err := asker.coordinator.Put(t.Context(), key, patch(`{"a":{"$add":1}}`), WriteOptions{}); err != nil {
 			require.Equal(t, api.Unknown, errorOf(t, err, api.CodeQuorumUnavailable).Outcome)

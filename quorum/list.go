@@ -167,6 +167,9 @@ type listCandidate struct {
 	matching  int
 	unanimous bool
 
+	// size is the largest that a replica has reported for the object, in bytes. It may be 0 for a small one.
+	size int
+
 	// These are set only for key groups.
 	digest   uint64 // of the object, if values were requested
 	encoded  []byte // the object, if some replica has sent it
@@ -405,6 +408,7 @@ func (p *pager) mergeEntries(result scanResult, end replica.Position) []listCand
 
 // add merges one replica's entry into the candidate.
 func (c *listCandidate) add(entry replica.ScanEntry, replicasAsked int) {
+	c.size = max(c.size, entry.Size, len(entry.Object))
 	conclusive := entry.State == vclock.Live || entry.Digest != 0
 	if conclusive && entry.Digest == c.digest {
 		c.matching++
@@ -434,8 +438,10 @@ func (p *pager) isBetween(position, after, upTo replica.Position) bool {
 }
 
 func (p *pager) isFull() bool {
-	return p.source.keyCount() >= p.options.Limit || p.page.Size >= cmp.Or(p.options.MaxBytes, maxListBytes)
+	return p.source.keyCount() >= p.options.Limit || p.page.Size >= p.maxBytes()
 }
+
+func (p *pager) maxBytes() int { return cmp.Or(p.options.MaxBytes, maxListBytes) }
 
 // appendKey adds a key to the page, with its object if values were requested.
 func (p *pager) appendKey(name string, object vclock.Object) {

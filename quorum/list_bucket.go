@@ -44,6 +44,9 @@ func (s *bucketSource) scan(ctx context.Context) (scanResult, *request.Error) {
 
 	window := scanWindow{first: s.position.Partition, end: s.windowEnd, mayEndEarly: true}
 	req := s.newScanRequest()
+	if s.options.Values {
+		req.MaxBytes = s.maxBytes() - s.page.Size
+	}
 	if s.options.BySector {
 		req.Page = &replica.PageQuery{BySector: true, Sectors: s.options.Sectors}
 	}

@@ -265,7 +265,7 @@ func (s *partitionScanner) unavailableError(t *target, available tally.Set, now 
 	for excluded, reason := range s.excluded {
 		if excluded.partition == t.partition && errors.Is(reason, errIndexBuilding) {
 			err.Code = api.CodeIndexBuilding
-			err.Detail = fmt.Sprintf("the index %s is still being built: try again later; \"rondo status\" shows its progress", s.pager.options.By)
+			err.Detail = fmt.Sprintf("the index %s is still being built: try again later; GET /v1/node (rondo status) shows its progress", s.pager.options.By)
 			break
 		}
 	}

@@ -54,7 +54,7 @@ func TestSearchAfterLongValue(t *testing.T) {
 // Nested fields are found in every bucket type, even if a page ends at an entry of the maximum
 // length.
 func TestSearchByNestedField(t *testing.T) {
-	long := strings.Repeat("x", 2040)
+	long := strings.Repeat("x", 3092)
 	for name, settings := range map[string]request.Bucket{
 		"siblings":     {N: 3, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Index: "a.b"},
 		"merge":        {N: 3, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Index: "a.b", Merge: true},

@@ -251,6 +251,24 @@ func TestListWithLittleMemory(t *testing.T) {
 	})
 }
 
+func TestPageReadsOnlyTheValuesThatFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		const size = 10_000
+		for i := range 10 * maxListReads {
+			mustWrite(t, c.node(1), ring.NewKey("b", fmt.Sprint(i)), text(strings.Repeat("x", size)), WriteOptions{W: request.All})
+		}
+		for _, fitting := range []int{1, 6} {
+			memory := budget.New(100 * size).NewShare()
+			page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 100, Values: true, MaxBytes: fitting * size, Memory: &memory})
+			require.NoError(t, err)
+			assert.Len(t, page.Keys, fitting)
+			assert.Less(t, memory.Taken, int64(2*fitting*size))
+		}
+	})
+}
+
 // A key that takes most of the memory budget can be read, so it must also be possible to back it up.
 func TestLargeKeyIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -5,7 +5,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum/request"
@@ -18,36 +20,71 @@ import (
 const (
 	maxWaitingLocks    = 1024
 	maxWaitingRequests = 192 // for single keys
-	maxWaitersPerKey   = 128
+	maxWaitersPerKey   = 128 // and as many reads
 	maxWaitingBytes    = 16 << 20
 )
 
 // lockWaiter is a request in the queue of a locked key.
 type lockWaiter struct {
-	key  ring.Key
-	user string // see request.WithUser
-	size int    // of the value that it writes, in bytes
+	key    ring.Key
+	user   string // see request.WithUser
+	size   int    // of the value that it writes, in bytes
+	isRead bool
 
 	// priority is the lock that a transaction wants. For any other request, only Began is set.
 	priority register.Lock
 
 	wake     pacing.Signal // notified when the waiter should look at the key again
 	reserved int64         // of lockQueues.bytes
+	hasLeft  atomic.Bool
+
+	// answer is set for a read once the round of another request has provided its result.
+	answer atomic.Pointer[chosenVersion]
+}
+
+// chosenVersion is a version of a register that a majority has accepted.
+type chosenVersion struct {
+	object  []byte
+	receipt api.Receipt
 }
 
 func (w *lockWaiter) isTransaction() bool { return w.priority.Txn != register.TxnID{} }
+func (w *lockWaiter) isWaiting() bool     { return !w.hasLeft.Load() }
 
-// lockQueues holds the requests that wait for each key, the oldest first. It is safe for concurrent use.
+// waiterList has the oldest waiter first. Only that one looks at the key.
+type waiterList []*lockWaiter
+
+func (l waiterList) wakeFirst() {
+	if len(l) > 0 {
+		l[0].wake.Notify()
+	}
+}
+
+// keyQueue is the state of a busy key.
+type keyQueue struct {
+	writers waiterList // locks, turns and writes
+	readers waiterList // wait only for the current holder
+	turn    Turn       // the one that holds the key, or zero
+}
+
+func (k *keyQueue) listFor(w *lockWaiter) *waiterList {
+	if w.isRead {
+		return &k.readers
+	}
+	return &k.writers
+}
+
+// lockQueues holds the requests that wait for each key. It is safe for concurrent use.
 type lockQueues struct {
 	locks    *budget.Quota
 	requests *budget.Quota
 	bytes    *budget.Budget
 
-	// count is the number of waiters. While it is 0, writes need not take mu.
-	count atomic.Int64
+	waiters  atomic.Int64
+	busyKeys atomic.Int64 // the length of queues; while it is 0, writes need not take mu
 
 	mu     sync.Mutex
-	queues map[ring.Key][]*lockWaiter // has no empty queues
+	queues map[ring.Key]*keyQueue // only of keys with a waiter or a turn
 }
 
 func newLockQueues() *lockQueues {
@@ -55,7 +92,7 @@ func newLockQueues() *lockQueues {
 		locks:    budget.NewQuota(maxWaitingLocks),
 		requests: budget.NewQuota(maxWaitingRequests),
 		bytes:    budget.New(maxWaitingBytes),
-		queues:   map[ring.Key][]*lockWaiter{},
+		queues:   map[ring.Key]*keyQueue{},
 	}
 }
 
@@ -66,74 +103,111 @@ func (q *lockQueues) placesFor(w *lockWaiter) *budget.Quota {
 	return q.requests
 }
 
+// queueOf returns the queue of a key, and creates it if necessary. The caller must hold mu.
+func (q *lockQueues) queueOf(key ring.Key) *keyQueue {
+	if q.queues[key] == nil {
+		q.queues[key] = &keyQueue{}
+		q.busyKeys.Add(1)
+	}
+	return q.queues[key]
+}
+
+// ifBusy calls f under mu if a key has a queue, and removes the queue if f leaves it empty.
+func (q *lockQueues) ifBusy(key ring.Key, f func(*keyQueue)) {
+	if q.busyKeys.Load() == 0 {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	queue := q.queues[key]
+	if queue == nil {
+		return
+	}
+	f(queue)
+	if len(queue.writers) == 0 && len(queue.readers) == 0 && queue.turn == 0 {
+		delete(q.queues, key)
+		q.busyKeys.Add(-1)
+	}
+}
+
 // join adds a waiter to the queue of its key. If it returns nil, the caller must call leave.
 func (q *lockQueues) join(w *lockWaiter) *request.Error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	queue := q.queues[w.key]
-	if len(queue) >= maxWaitersPerKey {
-		return request.OverloadedError(fmt.Sprintf("%d requests waiting for this locked key", maxWaitersPerKey))
+	if queue := q.queues[w.key]; queue != nil && len(*queue.listFor(w)) >= maxWaitersPerKey {
+		return queueFullError(w.key, fmt.Sprintf("%d requests are already waiting for it", maxWaitersPerKey))
 	}
 	reserved, ok := q.bytes.TryAcquire(int64(w.size), 0)
 	if !ok || !q.placesFor(w).TryAcquire(w.user, 1) {
 		q.bytes.Release(reserved)
-		return request.OverloadedError("too many requests waiting for locked keys")
+		return queueFullError(w.key, "too many requests are already waiting on its leader")
 	}
 	w.reserved = reserved
+	q.waiters.Add(1)
 
-	position := len(queue)
-	for position > 0 && w.priority.IsOlderThan(&queue[position-1].priority) {
+	list := q.queueOf(w.key).listFor(w)
+	position := len(*list)
+	for position > 0 && w.priority.IsOlderThan(&(*list)[position-1].priority) {
 		position--
 	}
-	queue = slices.Insert(queue, position, w)
-	q.queues[w.key] = queue
-	q.count.Add(1)
-	if position > 0 && slices.IndexFunc(queue, (*lockWaiter).isTransaction) == position {
-		queue[0].wake.Notify() // it may have to abort the holder on behalf of w
+	*list = slices.Insert(*list, position, w)
+	if position > 0 && slices.IndexFunc(*list, (*lockWaiter).isTransaction) == position {
+		list.wakeFirst() // it may have to abort the holder on behalf of w
 	}
 	return nil
+}
+
+func queueFullError(key ring.Key, reason string) *request.Error {
+	e := request.Reject(api.CodeOverloaded, "%s is busy, and %s: send fewer concurrent requests for it", request.DescribeKey(key), reason)
+	e.RetryAfter = time.Second
+	return e
 }
 
 // leave removes a waiter, unless it has left already.
 func (q *lockQueues) leave(w *lockWaiter) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	queue := q.queues[w.key]
-	position := slices.Index(queue, w)
-	if position < 0 {
+	if w.hasLeft.Swap(true) {
 		return
 	}
-	q.count.Add(-1)
-	q.placesFor(w).Release(w.user, 1)
-	q.bytes.Release(w.reserved)
+	q.ifBusy(w.key, func(queue *keyQueue) {
+		q.waiters.Add(-1)
+		q.placesFor(w).Release(w.user, 1)
+		q.bytes.Release(w.reserved)
 
-	queue = slices.Delete(queue, position, position+1)
-	if len(queue) == 0 {
-		delete(q.queues, w.key)
-		return
-	}
-	q.queues[w.key] = queue
-	queue[0].wake.Notify()
+		list := queue.listFor(w)
+		position := slices.Index(*list, w)
+		*list = slices.Delete(*list, position, position+1)
+		if position == 0 {
+			list.wakeFirst()
+		}
+	})
 }
 
-// first returns the oldest waiter for a key, or nil.
-func (q *lockQueues) first(key ring.Key) *lockWaiter {
-	if q.count.Load() == 0 {
-		return nil
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if queue := q.queues[key]; len(queue) > 0 {
-		return queue[0]
-	}
-	return nil
+func (q *lockQueues) isFirst(w *lockWaiter) (isFirst bool) {
+	q.ifBusy(w.key, func(queue *keyQueue) { isFirst = slices.Index(*queue.listFor(w), w) == 0 })
+	return isFirst
+}
+
+func (q *lockQueues) countWriters(key ring.Key) (count int) {
+	q.ifBusy(key, func(queue *keyQueue) { count = len(queue.writers) })
+	return count
+}
+
+// announceUnlocked is called when a key gets a version without a lock. It wakes the next writer, which can
+// build on that version at once, and returns the reads that it can answer once it is chosen.
+func (q *lockQueues) announceUnlocked(key ring.Key) (readers waiterList) {
+	q.ifBusy(key, func(queue *keyQueue) {
+		queue.writers.wakeFirst()
+		readers = slices.Clone(queue.readers)
+	})
+	return readers
 }
 
 // hasOlderTransaction reports whether a transaction that has priority over holder waits for a key.
-func (q *lockQueues) hasOlderTransaction(key ring.Key, holder *register.Lock) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return slices.ContainsFunc(q.queues[key], func(w *lockWaiter) bool {
-		return w.isTransaction() && w.priority.IsOlderThan(holder)
+func (q *lockQueues) hasOlderTransaction(key ring.Key, holder *register.Lock) (found bool) {
+	q.ifBusy(key, func(queue *keyQueue) {
+		found = slices.ContainsFunc(queue.writers, func(w *lockWaiter) bool {
+			return w.isTransaction() && w.priority.IsOlderThan(holder)
+		})
 	})
+	return found
 }

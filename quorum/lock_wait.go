@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,13 +11,15 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Requests for a locked key wait on its leader, the oldest first. An older transaction aborts a younger
 // holder, so there are no deadlocks ("wound-wait": Rosenkrantz, Stearns and Lewis, "System Level
-// Concurrency Control for Distributed Database Systems", 1978). Nothing in this file affects safety.
+// Concurrency Control for Distributed Database Systems", 1978). Reads wait only for the current holder.
 
 const (
 	// lockPollInterval is how often the first waiter checks whether the holder has been decided.
@@ -25,30 +28,51 @@ const (
 	// resolveAgainAfter is when a second attempt to resolve a lock starts beside one that hangs. The slot's
 	// leader is often the coordinator that has just failed, and by then probeLeader has found that out.
 	resolveAgainAfter = 2*slowLeaderDelay + lockPollInterval
+
+	// busyKeyLogInterval is the shortest time between two warnings about busy keys.
+	busyKeyLogInterval = 10 * time.Second
+
+	// minLoggedWaiters keeps out of the log the keys that are held only while their transaction waits for a busy one.
+	minLoggedWaiters = 4
 )
 
-// LockWaiters returns the number of requests that are waiting on this node for locked keys.
-func (c *Coordinator) LockWaiters() int { return int(c.lockQueues.count.Load()) }
+// WaitLimit returns when a request that begins now stops waiting for busy keys: after two thirds of its
+// time. If it got a key at the last moment, it would fail anyway, and would have delayed all others. In an
+// overloaded queue, that would happen to every request.
+//
+// Its time ends with the deadline that ctx must have, or with startBy, if that is set and earlier.
+func WaitLimit(ctx context.Context, startBy time.Time) time.Time {
+	deadline, _ := ctx.Deadline()
+	timeLeft := time.Until(deadline)
+	if !startBy.IsZero() {
+		timeLeft = min(timeLeft, time.Until(startBy))
+	}
+	return time.Now().Add(timeLeft - timeLeft/3)
+}
 
-// proposeWhenUnlocked is runPaxosRound, but waits while the key is locked or older requests wait for it.
+// LockWaiters returns the number of requests that are waiting on this node for locked keys.
+func (c *Coordinator) LockWaiters() int { return int(c.lockQueues.waiters.Load()) }
+
+// proposeWhenUnlocked is runPaxosRound, but waits while the key is held or older requests wait for it.
 func (p *proposer) proposeWhenUnlocked(ctx context.Context) (api.Receipt, *request.Error) {
-	// The queue may be waiting for a release, or for the end of a turn.
-	skipsQueue := p.options.releasesKey() || p.c.turns.isActive(p.options.Turn)
-	if skipsQueue || p.c.lockQueues.first(p.key) == nil {
-		receipt, holder, e := p.tryPropose(ctx)
-		if holder == nil {
+	queues := p.c.lockQueues
+	hasTurn := p.options.Turn != 0 && queues.activeTurn(p.key) == p.options.Turn
+	if hasTurn || !p.options.competesForKey() || queues.countWriters(p.key) == 0 {
+		receipt, e := p.tryPropose(ctx)
+		if !isKeyBusy(e) {
 			return receipt, e
 		}
 	}
-	p.yieldTurn()
 	return p.waitAndPropose(ctx)
 }
 
-// tryPropose performs one Paxos round. If that fails because the key is locked, it also returns the lock.
-func (p *proposer) tryPropose(ctx context.Context) (api.Receipt, *register.Lock, *request.Error) {
-	if p.leaveTurnQueue == nil {
-		p.leaveTurnQueue = p.c.turns.admit(ctx, p.key, &p.options)
-	}
+// competesForKey is false for reads, and for releases and the barrier that ends a turn.
+func (o *WriteOptions) competesForKey() bool { return !o.Barrier || o.locksKey() || o.beginsTurn }
+
+func isKeyBusy(e *request.Error) bool { return e != nil && e.Code == api.CodeContention }
+
+// tryPropose performs one Paxos round, and passes its result to the reads that were waiting.
+func (p *proposer) tryPropose(ctx context.Context) (api.Receipt, *request.Error) {
 	if p.options.locksKey() {
 		step := *p.options.step
 		p.c.lockClock.observe(step.Lock.Began)
@@ -56,67 +80,140 @@ func (p *proposer) tryPropose(ctx context.Context) (api.Receipt, *register.Lock,
 		p.version.Step = &step
 	}
 
+	p.readers = nil
 	receipt, e := p.runPaxosRound(ctx)
-	if e == nil {
-		return receipt, nil, nil
+	if e != nil || len(p.readers) == 0 {
+		return receipt, e
 	}
-	if locked, ok := errors.AsType[*register.LockedError](e.Err); ok {
-		return receipt, &locked.Holder, e
+
+	// These reads arrived before the version was proposed, so its acceptance proves what a barrier of their
+	// own would. The first reader is answered last, because it wakes its successor.
+	answer := &chosenVersion{object: p.object, receipt: receipt}
+	answer.receipt.Replicas = nil
+	for _, reader := range slices.Backward(p.readers) {
+		reader.answer.Store(answer)
+		reader.wake.Notify()
 	}
-	return receipt, nil, e
+	return receipt, nil
 }
 
-// yieldTurn gives up the write's place in turnQueues until its next round. Otherwise it could keep an older
-// transaction from reaching the key and aborting the holder.
-func (p *proposer) yieldTurn() {
-	if p.leaveTurnQueue != nil {
-		p.leaveTurnQueue()
-		p.leaveTurnQueue = nil
-	}
-}
-
-// waitAndPropose joins the queue of the key, and proposes once the write is first and the key is unlocked.
-func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Error) {
+// createProposal is createVersion for a register. The store calls it for one write of a key at a time, so
+// this is where the key passes from one request to the next.
+func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 	queues := p.c.lockQueues
+	if p.options.competesForKey() && !p.mayTakeKey() {
+		return vclock.Object{}, request.ContentionError(p.key)
+	}
+	object, err := p.createVersion(stored, timestampFloor)
+	if err != nil {
+		return object, err
+	}
+
+	switch {
+	case p.options.beginsTurn:
+		queues.beginTurn(p.key, p.options.Turn)
+	case p.options.Turn != 0:
+		queues.endTurn(p.key, p.options.Turn)
+	}
+	// A read stays first until it is done, because its round answers the other reads too.
+	if p.waiter != nil && !p.waiter.isRead {
+		queues.leave(p.waiter)
+	}
+	if object.IsLocked() {
+		return object, nil
+	}
+	readers := queues.announceUnlocked(p.key)
+	if len(readers) > 0 && !version.NeedsLeader(object, p.c.config.Now()) { // its value may have expired
+		p.readers = readers
+	}
+	return object, nil
+}
+
+// mayTakeKey is false during another request's turn, and for a lock or turn that nobody would release.
+func (p *proposer) mayTakeKey() bool {
+	if turn := p.c.lockQueues.activeTurn(p.key); turn != 0 && turn != p.options.Turn {
+		return false
+	}
+	keepsKey := p.options.locksKey() || p.options.beginsTurn
+	return !keepsKey || !p.isAbandoned()
+}
+
+// isAbandoned reports whether the node that sent the request has given it up, or has gone silent. A request
+// that has not waited, or has no lease, counts as wanted.
+func (p *proposer) isAbandoned() bool { return p.c.grantedLeases.hasLapsed(p.options.leaseID, 0) }
+
+// waitAndPropose joins the queue of the key, and proposes once the write is first and the key is free.
+func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Error) {
+	c := p.c
 	waiter := p.newLockWaiter(ctx)
-	if e := queues.join(waiter); e != nil {
+	if e := c.lockQueues.join(waiter); e != nil {
+		c.logBusyKey(p.key)
 		return api.Receipt{}, e
 	}
-	defer queues.leave(waiter)
+	defer c.lockQueues.leave(waiter)
+	detach := c.grantedLeases.attach(p.options.leaseID, waiter)
+	defer detach()
 	p.waiter = waiter
-	p.c.config.Observer.Event(EventLockWait, 1)
+	c.config.Observer.Event(EventLockWait, 1)
 
-	// Respond before the sender gives up, or it would take this leader for dead.
-	deadline, _ := ctx.Deadline()
-	waiting, cancel := context.WithTimeout(ctx, time.Until(deadline)*4/5)
-	defer cancel()
-	resolver := lockResolver{c: p.c, key: p.key}
-	for waiting.Err() == nil && !p.c.tasks.closed.Load() {
-		if queues.first(p.key) == waiter {
-			if p.relocateReplicas() != nil || !p.mayLead() {
-				e := request.Reject(api.CodeQuorumUnavailable, "the leader of this key has changed while it was locked: nothing was written")
-				e.Retry = request.RetryWithNewBallot // run then steps down
-				return api.Receipt{}, e
-			}
-			receipt, holder, e := p.tryPropose(ctx)
-			if holder == nil {
+	resolver := lockResolver{c: c, key: p.key}
+	for ctx.Err() == nil && !p.isAbandoned() && !c.tasks.closed.Load() {
+		if c.lockQueues.isFirst(waiter) && waiter.answer.Load() == nil {
+			receipt, e := p.tryProposeAgain(ctx)
+			if !isKeyBusy(e) {
 				return receipt, e
 			}
-			p.yieldTurn()
-			resolver.resolveIfDue(holder)
+			if locked, ok := errors.AsType[*register.LockedError](e.Err); ok {
+				resolver.resolveIfDue(&locked.Holder)
+			}
 		}
-		waiter.wake.Wait(waiting, lockPollInterval)
+		if answer := waiter.answer.Load(); answer != nil {
+			return p.adoptAnswer(answer)
+		}
+		timeLeft := time.Until(p.options.waitUntil)
+		if timeLeft <= 0 {
+			c.logBusyKey(p.key)
+			break
+		}
+		waiter.wake.Wait(ctx, min(timeLeft, lockPollInterval))
 	}
 
-	e := request.ContentionError()
-	if p.c.tasks.closed.Load() {
+	e := request.ContentionError(p.key)
+	if c.tasks.closed.Load() {
 		e.Retry = request.RetryOnOtherOwner
 	}
 	return api.Receipt{}, e
 }
 
+// tryProposeAgain is tryPropose after a wait, during which the ring or the leader may have changed.
+func (p *proposer) tryProposeAgain(ctx context.Context) (api.Receipt, *request.Error) {
+	if p.relocateReplicas() != nil || !p.mayLead() {
+		e := request.Reject(api.CodeQuorumUnavailable, "the leader of this key has changed while it was locked: nothing was written")
+		e.Retry = request.RetryWithNewBallot // run then steps down
+		return api.Receipt{}, e
+	}
+	return p.tryPropose(ctx)
+}
+
+// adoptAnswer completes a read with the result of another request's round.
+func (p *proposer) adoptAnswer(answer *chosenVersion) (api.Receipt, *request.Error) {
+	reserved, ok := p.lane().memory.TryAcquire(int64(len(answer.object)), p.reserved) // for the response
+	if !ok {
+		return api.Receipt{}, request.OverloadedError(request.TooManyBytes)
+	}
+	p.reserved += reserved
+	p.object = answer.object
+	return answer.receipt, nil
+}
+
 func (p *proposer) newLockWaiter(ctx context.Context) *lockWaiter {
-	waiter := &lockWaiter{key: p.key, user: request.UserOf(ctx), size: len(p.version.Value.Bytes), wake: pacing.NewSignal()}
+	waiter := &lockWaiter{
+		key:    p.key,
+		user:   request.UserOf(ctx),
+		size:   len(p.version.Value.Bytes),
+		isRead: !p.options.competesForKey(), // a release never waits
+		wake:   pacing.NewSignal(),
+	}
 	if p.options.locksKey() {
 		waiter.priority = p.options.step.Lock
 		p.c.lockClock.observe(waiter.priority.Began)
@@ -126,15 +223,19 @@ func (p *proposer) newLockWaiter(ctx context.Context) *lockWaiter {
 	return waiter
 }
 
-// admitNextWaiter is called once the write has created its version, on which the next one can build.
-func (p *proposer) admitNextWaiter() {
-	if p.waiter != nil {
-		p.c.lockQueues.leave(p.waiter)
+// logBusyKey tells operators, who do not see the errors of applications, which key has caused one.
+func (c *Coordinator) logBusyKey(key ring.Key) {
+	waiters := c.lockQueues.countWriters(key)
+	if waiters < minLoggedWaiters {
 		return
 	}
-	if next := p.c.lockQueues.first(p.key); next != nil {
-		next.wake.Notify()
+	now := time.Now().UnixNano()
+	last := c.lastBusyKeyWarning.Load()
+	isDue := now < last || now-last >= int64(busyKeyLogInterval)
+	if !isDue || ring.IsHiddenBucket(key.Bucket) || !c.lastBusyKeyWarning.CompareAndSwap(last, now) {
+		return
 	}
+	c.config.Logger.Warn("requests are waiting too long for a busy key", "bucket", ring.BucketName(key.Bucket), "key", key.Name, "waiters", waiters)
 }
 
 // lockResolver calls Config.ResolveLock for one waiter. The calls run in the background, so that the waiter
@@ -158,6 +259,11 @@ func (r *lockResolver) resolveIfDue(holder *register.Lock) {
 	abort := age >= holder.Patience || c.lockQueues.hasOlderTransaction(r.key, holder)
 	if !abort && age < lockPollInterval {
 		return
+	}
+	lease := leaseOfAttempt(holder.Txn)
+	abort = abort || c.grantedLeases.hasLapsed(lease, age)
+	if abort {
+		c.grantedLeases.revoke(lease)
 	}
 	isRepetition := holder.Txn == r.holder && abort == r.aborts
 	if isRepetition && !r.finished.Load() && time.Since(r.startedAt) < resolveAgainAfter {

@@ -39,7 +39,7 @@ func withLockedKey(t *testing.T, test func(t *testing.T, k *lockedKey)) {
 		k.registers = k.other.TxnRegisters()
 		mustWrite(t, owners[0], key, text("old"), WriteOptions{})
 		k.holder = k.newLock(time.Second)
-		_, e := k.registers.Lock(t.Context(), key, k.holder)
+		_, e := k.registers.Lock(t.Context(), key, k.holder, LockOptions{})
 		require.Nil(t, e)
 		synctest.Wait()
 		test(t, k)
@@ -62,7 +62,7 @@ func TestWaitersProceedOldestFirst(t *testing.T) {
 		for _, age := range []int{2, 1, 3} {
 			go func() {
 				lock := k.newLock(time.Duration(age))
-				_, e := k.registers.Lock(t.Context(), k.key, lock)
+				_, e := k.registers.Lock(t.Context(), k.key, lock, LockOptions{})
 				assert.Nil(t, e)
 				order <- age
 				k.release(lock)
@@ -91,7 +91,7 @@ func TestWhenWaitersAbortTheHolder(t *testing.T) {
 					}
 				}
 				start := time.Now()
-				_, e := k.registers.Lock(t.Context(), k.key, k.newLock(test.age))
+				_, e := k.registers.Lock(t.Context(), k.key, k.newLock(test.age), LockOptions{})
 				require.Nil(t, e)
 				assert.Equal(t, test.wait, time.Since(start))
 			})
@@ -124,7 +124,7 @@ func TestLockWaitsForATurn(t *testing.T) {
 		})
 		time.Sleep(time.Millisecond)
 		time.AfterFunc(time.Millisecond, func() { k.release(k.holder) })
-		object, e := k.registers.Lock(t.Context(), k.key, k.newLock(0))
+		object, e := k.registers.Lock(t.Context(), k.key, k.newLock(0), LockOptions{})
 		wg.Wait()
 		require.Nil(t, e)
 		assert.Equal(t, "new", string(object.Siblings[0].Value))
@@ -167,21 +167,22 @@ func TestForwardedWaitersCountForTheirUser(t *testing.T) {
 
 func TestLockQueueLimits(t *testing.T) {
 	for name, test := range map[string]struct {
-		waiter lockWaiter
-		keys   int
-		want   int
+		size     int
+		priority register.Lock
+		keys     int
+		want     int
 	}{
 		"one key":      {keys: 1, want: maxWaitersPerKey},
 		"requests":     {keys: 100, want: maxWaitingRequests},
-		"large values": {waiter: lockWaiter{size: maxWaitingBytes / 4}, keys: 100, want: 4},
-		"locks":        {waiter: lockWaiter{priority: register.Lock{Txn: register.TxnID{N: 3}}}, keys: 100, want: maxWaitingLocks},
+		"large values": {size: maxWaitingBytes / 4, keys: 100, want: 4},
+		"locks":        {priority: register.Lock{Txn: register.TxnID{N: 3}}, keys: 100, want: maxWaitingLocks},
 	} {
 		t.Run(name, func(t *testing.T) {
 			queues := newLockQueues()
 			for range 2 { // leaving must return everything
 				var joined []*lockWaiter
 				for i := range 2 * test.want {
-					w := test.waiter
+					w := lockWaiter{size: test.size, priority: test.priority}
 					w.key = ring.NewKey("b", fmt.Sprint(i%test.keys))
 					w.wake = pacing.NewSignal()
 					if queues.join(&w) == nil {
@@ -226,5 +227,92 @@ func TestReleaseNeedsALinearizableBucket(t *testing.T) {
 		key := ring.NewKey("siblings", "k")
 		assert.NotNil(t, k.registers.Release(t.Context(), key, k.holder.Txn, nil))
 		allShow(t, k.cluster, key)
+	})
+}
+
+func TestCanceledRequestLeavesTheQueue(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		for range 10 {
+			wg.Go(func() {
+				_, err := k.other.Put(ctx, k.key, text("new"), WriteOptions{})
+				assert.Error(t, err)
+			})
+		}
+		synctest.Wait()
+		assert.Equal(t, 10, k.leader.LockWaiters())
+		cancel()
+		wg.Wait()
+		synctest.Wait()
+		assert.Zero(t, k.leader.LockWaiters())
+		assert.True(t, k.other.health.Of(k.leader.self).AllowsRequest(time.Now()), "the circuit breaker must stay closed")
+		k.release(k.holder)
+		allShow(t, k.cluster, k.key, "old")
+	})
+}
+
+func TestWaitingKeepsTheLeader(t *testing.T) {
+	for _, timeout := range []time.Duration{30 * time.Millisecond, 600 * time.Millisecond, 3 * time.Second, time.Minute} {
+		withLockedKey(t, func(t *testing.T, k *lockedKey) {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			start := time.Now()
+			_, e := k.registers.Lock(ctx, k.key, k.newLock(0), LockOptions{})
+			errorOf(t, e, api.CodeContention)
+			assert.Equal(t, timeout*2/3, time.Since(start))
+			assert.True(t, k.leader.TxnRegisters().Leads(k.key), "the leader must stay with a timeout of %v", timeout)
+		})
+	}
+}
+
+func TestPatienceNeedsALease(t *testing.T) {
+	const patience = 3 * time.Second
+	for isRenewed, wait := range map[bool]time.Duration{true: patience, false: leaseDuration} {
+		withLockedKey(t, func(t *testing.T, k *lockedKey) {
+			k.release(k.holder)
+			holder := k.newLock(0)
+			holder.Patience = patience
+			lease := k.registers.NewLease(holder.Txn)
+			defer lease.End()
+			_, e := k.registers.Lock(t.Context(), k.key, holder, LockOptions{Lease: lease})
+			require.Nil(t, e)
+			if !isRenewed {
+				lease.End()
+			}
+			k.leader.config.ResolveLock = func(_ ring.Key, _ register.TxnID, abort bool) {
+				if abort {
+					k.release(holder)
+				}
+			}
+
+			start := time.Now()
+			_, err := k.other.Get(t.Context(), k.key, ReadOptions{})
+			require.NoError(t, err)
+			assert.Equal(t, wait, time.Since(start))
+		})
+	}
+}
+
+func TestReleaseAnswersWaitingReads(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			_, e := k.registers.Lock(t.Context(), k.key, k.newLock(0), LockOptions{}) // it is never released
+			assert.Nil(t, e)
+		})
+		synctest.Wait()
+		for range 10 {
+			wg.Go(func() {
+				read, err := k.other.Get(t.Context(), k.key, ReadOptions{})
+				if assert.NoError(t, err) {
+					assert.Equal(t, "new", string(read.Object.Siblings[0].Value))
+				}
+			})
+		}
+		synctest.Wait()
+		write := register.TxnWrite{Version: vclock.Sibling{Time: k.registers.LockTime() + 10, Value: []byte("new")}}
+		assert.Nil(t, k.registers.Release(t.Context(), k.key, k.holder.Txn, &write))
+		wg.Wait()
 	})
 }

@@ -66,7 +66,7 @@ func rejectPatch(value *request.Value) *request.Error {
 	if !value.Patch {
 		return nil
 	}
-	return request.Reject(api.CodeInvalidArgument, `PATCH requires a merge or linearizable bucket, and the first write fixes a bucket's type: create one with PUT /v1/buckets/NEW {"resolve":"merge"}, and bring existing keys along with "rondo copy OLD NEW"`)
+	return request.Reject(api.CodeInvalidArgument, `PATCH requires a merge or linearizable bucket, and the first write fixes a bucket's type: create one with PUT /v1/buckets/NEW {"resolve":"merge"}, and bring existing keys along with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW)`)
 }
 
 // rejectSiblings rejects a restore of several siblings, for buckets that keep one version per key.
@@ -80,6 +80,9 @@ func rejectSiblings(value *request.Value) *request.Error {
 
 // rejectLinearizableOptions rejects revisions and idempotency keys, for all other bucket types.
 func rejectLinearizableOptions(options *WriteOptions) *request.Error {
+	if options.MustExist {
+		return request.Reject(api.CodeInvalidArgument, "the condition %q needs a linearizable bucket: set consistency=linearizable on a new bucket before its first write", api.Exists)
+	}
 	hasRevision := options.Context != nil && options.Context.IsRevision()
 	if !hasRevision && options.ID == (register.ID{}) && options.Turn == 0 {
 		return nil

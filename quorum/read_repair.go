@@ -191,7 +191,7 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 	send := func(i int) {
 		sent |= 1 << i
 		open |= 1 << i
-		write := replicaWrite{index: i, object: encoded, sync: a.target.bucket.DW != request.None, repair: true}
+		write := replicaWrite{index: i, object: encoded, sync: a.syncsRepairs(), repair: true}
 		if upToDate.Has(i) { // it only has to sync
 			write.object = nil
 			write.sync = true
@@ -269,4 +269,10 @@ func (a *readAttempt) repairError(need tally.RequiredQuorums, done tally.Set, ct
 	short := a.target.shortfall(need, done)
 	failed := a.c.failedReplicas(&a.target, a.results, done, nil)
 	return a.newError(api.CodeQuorumTimeout, ctxErr, failed, short.explain("read repair", failed))
+}
+
+// syncsRepairs reports whether repaired replicas must have the object on disk. A restore reads at the level
+// each, and does not write what it finds, such as the result of its own interrupted attempt.
+func (a *readAttempt) syncsRepairs() bool {
+	return a.target.bucket.DW != request.None || a.options.R == request.EachQuorum
 }

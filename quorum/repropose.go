@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
@@ -48,7 +49,7 @@ func (c *Coordinator) reproposeQueued() {
 // repropose rewrites one register. If its lock cannot be resolved, it is rewritten with the lock: the ring
 // change that would give the lock's slot a majority again may be waiting for this.
 func (c *Coordinator) repropose(ctx context.Context, key ring.Key) *request.Error {
-	_, e := c.readThroughLeader(ctx, key)
+	_, e := c.readThroughLeader(ctx, key, time.Time{})
 	if e == nil || e.Code != api.CodeContention {
 		return e
 	}

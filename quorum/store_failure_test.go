@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -387,6 +388,23 @@ func TestDiskFillsUpMeanwhile(t *testing.T) {
 		c.away(false, nodes[1], nodes[2])
 		_, err = nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: 1})
 		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeInsufficientStorage).Outcome)
+	})
+}
+
+// A write that runs out of space may be in the journal, so no other owner may repeat it.
+func TestDiskFillsUpDuringTheWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		for _, n := range nodes {
+			n.store.updateErr = syscall.ENOSPC
+		}
+		for _, by := range nodes {
+			_, err := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+			assert.Equal(t, api.Unknown, errorOf(t, err, api.CodeInsufficientStorage).Outcome, "through node %d", by.number())
+		}
 	})
 }
 

@@ -9,21 +9,20 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
 func TestTurnDelaysOtherWrites(t *testing.T) {
 	const holdTime = 100 * time.Millisecond
 	for _, test := range []struct {
-		name    string
-		end     *WriteOptions // nil if the turn is abandoned
-		timeout time.Duration // of the other write
-		delay   time.Duration
+		name  string
+		end   *WriteOptions // nil if the turn is abandoned
+		delay time.Duration
 	}{
-		{"until its write", &WriteOptions{EmptyContext: true}, time.Minute, holdTime},
-		{"until its barrier", &WriteOptions{Barrier: true}, time.Minute, holdTime},
-		{"until it expires", nil, time.Minute, maxTurnDuration},
-		{"for half of their time", nil, 4 * holdTime, 2 * holdTime},
+		{"until its write", &WriteOptions{EmptyContext: true}, holdTime},
+		{"until its barrier", &WriteOptions{Barrier: true}, holdTime},
+		{"until it expires", nil, maxTurnDuration},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -42,20 +41,33 @@ func TestTurnDelaysOtherWrites(t *testing.T) {
 					})
 				}
 
-				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
-				defer cancel()
 				start := time.Now()
-				_, err = leader.Put(ctx, key, text("other"), WriteOptions{})
+				_, err = leader.Put(t.Context(), key, text("other"), WriteOptions{})
 				require.NoError(t, err)
 				if delay := time.Since(start); delay != test.delay {
 					t.Errorf("the other write took %v, want %v", delay, test.delay)
 				}
 				time.Sleep(maxTurnDuration)
 				synctest.Wait()
-				if left := len(leader.turns.queues); left != 0 {
+				if left := len(leader.lockQueues.queues); left != 0 {
 					t.Errorf("%d queues are left, want 0", left)
 				}
 			})
 		})
 	}
+}
+
+func TestWriteGivesUpDuringATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newLinear(t, 3)
+		defer c.close()
+		node := c.owners(key)[1].coordinator
+		_, err := node.Get(t.Context(), key, ReadOptions{Turn: NewTurn()})
+		require.NoError(t, err)
+
+		ctx, cancel := context.WithTimeout(t.Context(), maxTurnDuration/2)
+		defer cancel()
+		_, err = node.Put(ctx, key, text("other"), WriteOptions{})
+		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeContention).Outcome)
+	})
 }

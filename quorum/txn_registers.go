@@ -21,11 +21,32 @@ type TxnRegisters struct{ c *Coordinator }
 // TxnRegisters returns the coordinator's operations for transactions.
 func (c *Coordinator) TxnRegisters() TxnRegisters { return TxnRegisters{c} }
 
-// Lock locks a key, and returns its register. While another attempt holds the key, it waits, and fails
-// with api.CodeContention before ctx ends. After any error, the key may still become locked.
-func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock) (vclock.Object, *request.Error) {
-	options := WriteOptions{Barrier: true, ReturnValue: true, step: &register.Step{Lock: lock}}
-	result, e := r.put(ctx, key, request.Value{}, options)
+// NewLease returns the lease for the locks of an attempt. The caller must call End.
+func (r TxnRegisters) NewLease(id register.TxnID) *Lease { return r.c.newLease(leaseOfAttempt(id)) }
+
+// LockOptions tunes one lock.
+type LockOptions struct {
+	// Lease is that of the attempt. With nil, any waiter aborts the attempt after a second.
+	Lease *Lease
+
+	// WaitUntil is when the request stops waiting for the key. The zero time means WaitLimit.
+	WaitUntil time.Time
+
+	// MaxSize, unless 0, is the largest value to lock, in bytes. For a larger one, the error has ValueSize.
+	MaxSize int
+}
+
+// Lock locks a key, and returns its register. While other requests hold the key, it waits, and finally fails
+// with api.CodeContention. After any error, the key may still become locked.
+func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock, options LockOptions) (vclock.Object, *request.Error) {
+	result, e := r.put(ctx, key, request.Value{}, WriteOptions{
+		Barrier:       true,
+		ReturnValue:   true,
+		step:          &register.Step{Lock: lock},
+		maxLockedSize: options.MaxSize,
+		waitUntil:     options.WaitUntil,
+		lease:         options.Lease,
+	})
 	if e != nil {
 		return vclock.Object{}, e
 	}
@@ -82,11 +103,11 @@ func (r TxnRegisters) ListSlots(ctx context.Context, bucket string, options List
 	return r.c.List(ctx, bucket, options)
 }
 
-// ReadAll reads keys like Coordinator.Batch, but fails if any of the reads does.
-func (r TxnRegisters) ReadAll(ctx context.Context, keys []ring.Key, memory *budget.Share) (objects []vclock.Object, e *request.Error) {
+// ReadAll reads keys like Coordinator.Batch, but fails if any of the reads does. waitUntil is as in LockOptions.
+func (r TxnRegisters) ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Share) (objects []vclock.Object, e *request.Error) {
 	reads := make([]*Read, len(keys))
 	for i, key := range keys {
-		reads[i] = &Read{Key: key}
+		reads[i] = &Read{Key: key, Options: ReadOptions{waitUntil: waitUntil}}
 	}
 	e = r.c.runAdmitted(ctx, &r.c.reads, func(ctx context.Context) *request.Error {
 		r.c.getBatch(ctx, reads, memory)
@@ -143,8 +164,7 @@ func (c *Coordinator) laneFor(options *WriteOptions) lane {
 	return lane{peer.OpCoordinate, &c.writes, c.config.Memory, c.diskWork}
 }
 
-func (o *WriteOptions) locksKey() bool    { return o.step != nil && !o.step.Release }
-func (o *WriteOptions) releasesKey() bool { return o.step != nil && o.step.Release }
+func (o *WriteOptions) locksKey() bool { return o.step != nil && !o.step.Release }
 
 // replicaUse returns what a write of a value needs its replicas for.
 func (o *WriteOptions) replicaUse(value *request.Value) replica.Use {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -205,6 +206,10 @@ func (w *write) translateLocalError(err error) *request.Error {
 			e.Code = api.CodeInsufficientStorage
 			e.Detail = "the disk of " + w.c.nodeName(w.target.layout) + " is full"
 		}
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		// The outcome stays unknown, because the write may have reached the journal.
+		e.Code = api.CodeInsufficientStorage
+		e.Detail = "the disk of " + w.c.nodeName(w.target.layout) + " ran out of space during the write"
 	}
 	return e
 }

@@ -42,7 +42,7 @@ func (mergeProtocol) check(value request.Value, options WriteOptions) *request.E
 }
 
 func (mergeProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *request.Error) {
-	base, e := w.readDocument(ctx)
+	base, e := w.readBase(ctx)
 	if e != nil {
 		e.Outcome = api.NotApplied
 		e.Detail = "nothing was written, because the document could not be read first: " + e.Detail
@@ -60,25 +60,30 @@ func (mergeProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *re
 	return w.finish(ctx, ack)
 }
 
-// documentReadOptions returns the options of the read that precedes a write in a merge bucket.
-func documentReadOptions(t *target, options *WriteOptions) ReadOptions {
+// baseReadOptions returns the options of the read that precedes a write in a merge bucket.
+func baseReadOptions(t *target, value *request.Value, options *WriteOptions) ReadOptions {
 	read := t.readBeforeWriteOptions(options)
-	read.Session = options.Context
+	if !value.RestoresIfMissing() { // its context is that of a tombstone, which may be garbage collected by now
+		read.Session = options.Context
+	}
 	read.forWrite = true
 	return read
 }
 
-// readDocument reads the document that the write will change. In two cases it reads again, from all
+// readBase reads the document that the write will change. In two cases it reads again, from all
 // owners:
 //
 //   - The document seems to have expired. Deciding that needs a strict quorum, so the read must
 //     succeed.
 //   - It has removed counters to drop. That can wait, so the read may fail.
-func (w *write) readDocument(ctx context.Context) (version.DocumentBase, *request.Error) {
-	options := documentReadOptions(w.target, &w.options)
+func (w *write) readBase(ctx context.Context) (version.ReadBase, *request.Error) {
+	if e := w.reserveReplaced(ctx); e != nil {
+		return version.ReadBase{}, e
+	}
+	options := baseReadOptions(w.target, &w.version.Value, &w.options)
 	current, e := w.c.get(ctx, w.key, options)
 	if e != nil {
-		return version.DocumentBase{}, e
+		return version.ReadBase{}, e
 	}
 
 	options.R = w.target.majorityLevel(&w.options)
@@ -99,7 +104,7 @@ func (w *write) readDocument(ctx context.Context) (version.DocumentBase, *reques
 
 // readExpiredDocument reads a document that seems to have expired again, with the options of a strict
 // quorum. It tries all primary regions first if hidden contents have piled up in the document.
-func (w *write) readExpiredDocument(ctx context.Context, options ReadOptions, seen vclock.Object) (version.DocumentBase, *request.Error) {
+func (w *write) readExpiredDocument(ctx context.Context, options ReadOptions, seen vclock.Object) (version.ReadBase, *request.Error) {
 	if hasManyExpiredContents(seen) {
 		each := options
 		each.R = request.EachQuorum
@@ -114,10 +119,10 @@ func (w *write) readExpiredDocument(ctx context.Context, options ReadOptions, se
 }
 
 // readStrictBase reads the document with options that ask at least a strict majority of one region.
-func (w *write) readStrictBase(ctx context.Context, options ReadOptions) (version.DocumentBase, *request.Error) {
+func (w *write) readStrictBase(ctx context.Context, options ReadOptions) (version.ReadBase, *request.Error) {
 	current, e := w.c.get(ctx, w.key, options)
 	if e != nil {
-		return version.DocumentBase{}, e
+		return version.ReadBase{}, e
 	}
 	base := w.c.newDocumentBase(w.key, current)
 	base.FromEachRegion = options.R == request.EachQuorum || hasOnePrimaryRegion(w.target.layout)
@@ -140,9 +145,9 @@ func hasManyExpiredContents(object vclock.Object) bool {
 	return doc.CountExpirations() >= confirmExpiryAfter || vclock.EncodedSize(object) >= confirmExpiryBytes
 }
 
-// newDocumentBase converts the result of readDocument for package version.
-func (c *Coordinator) newDocumentBase(key ring.Key, current ReadResult) version.DocumentBase {
-	base := version.DocumentBase{Object: current.Object, StableTimestamp: c.store.StableTimestamp(key), OwnerClocks: current.ownerClocks}
+// newDocumentBase converts the result of readBase for package version.
+func (c *Coordinator) newDocumentBase(key ring.Key, current ReadResult) version.ReadBase {
+	base := version.ReadBase{Object: current.Object, StableTimestamp: c.store.StableTimestamp(key), OwnerClocks: current.ownerClocks}
 	if len(current.times) > 0 {
 		base.Now = current.medianTime()
 	}
@@ -159,7 +164,7 @@ func (c *Coordinator) isExpiredByAnyClock(current ReadResult) bool {
 // shouldPruneRemovedCounters reports whether a document has many removed counters, and all owners are
 // likely to respond. A local write never asks them, because it must not wait for other regions.
 func (c *Coordinator) shouldPruneRemovedCounters(t *target, options *WriteOptions, object vclock.Object) bool {
-	if version.LargestRemovedCounterCount(object) < forgetCountersAfter {
+	if !object.IsDocument() || version.LargestRemovedCounterCount(object) < forgetCountersAfter {
 		return false
 	}
 	return t.majorityLevel(options) != request.LocalQuorum && c.allOwnersResponsive(t)

@@ -21,8 +21,20 @@ func (siblingsProtocol) check(value request.Value, options WriteOptions) *reques
 }
 
 func (siblingsProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *request.Error) {
+	if mayReplaceExpiredValue(&w.version.Value, &w.options) {
+		base, e := w.readBase(ctx)
+		if e != nil {
+			e.Outcome = api.NotApplied
+			return WriteResult{}, e
+		}
+		w.version.Base = base
+	}
+
 	var missed vclock.Object // versions to replace that the local store may lack
 	if w.mustReadFirst() {
+		if e := w.reserveReplaced(ctx); e != nil {
+			return WriteResult{}, e
+		}
 		var e *request.Error
 		missed, e = w.readExisting(ctx)
 		if e != nil {
@@ -43,6 +55,13 @@ type lastWriteWinsProtocol struct{ siblingsProtocol }
 
 func (lastWriteWinsProtocol) check(value request.Value, options WriteOptions) *request.Error {
 	return cmp.Or(rejectPatch(&value), rejectSiblings(&value), rejectLinearizableOptions(&options))
+}
+
+// mayReplaceExpiredValue reports whether a write restores a key that had versions, but no value, when it
+// was read. A fast clock may have hidden a value from that read. So the write reads first, as in a merge
+// bucket, and the clocks of a majority decide.
+func mayReplaceExpiredValue(value *request.Value, options *WriteOptions) bool {
+	return value.RestoresIfMissing() && options.Context != nil
 }
 
 // mustReadFirst reports whether a blind write cannot rely on a second round to replace all

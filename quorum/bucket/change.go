@@ -63,7 +63,7 @@ func checkSettings(name string, settings request.Bucket) error {
 		return request.Reject(api.CodeInvalidArgument, "%s", err.Error())
 	}
 	if strings.HasSuffix(name, api.RecoveredSuffix) && settings != request.DefaultBucket {
-		return request.Reject(api.CodeInvalidArgument, "a bucket of recovered writes always has the default settings: copy its keys to another bucket with \"rondo copy\"")
+		return request.Reject(api.CodeInvalidArgument, "a bucket of recovered writes always has the default settings: copy its keys to another bucket with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW)")
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ type settingsChange func(current request.Bucket) (Entry, error)
 func replaceWith(wanted Entry) settingsChange {
 	return func(current request.Bucket) (Entry, error) {
 		if current.Table != "" && wanted.Settings.Table != current.Table {
-			return Entry{}, request.Reject(api.CodeConflict, "this bucket is a DynamoDB table: repeat its current \"table\" setting, or use PATCH; change the table with UpdateTable, or delete it with DeleteTable or \"rondo buckets drop\"")
+			return Entry{}, request.Reject(api.CodeConflict, `this bucket is a DynamoDB table: repeat its current "table" setting, or use PATCH; change the table with UpdateTable, or delete it with DeleteTable or DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)`)
 		}
 		return wanted, nil
 	}
@@ -283,10 +283,10 @@ func (r *Registry) planCreation(ctx context.Context, name string, old, wanted En
 
 	held, unreachable := r.config.Agreement.AnyNodeEverStoredBucket(ctx, ring.BucketID(name, old.Generations.Current))
 	if held && old.Settings.Table == "" && wanted.Settings.Table != "" {
-		return Entry{}, request.Reject(api.CodeConflict, "a bucket that has held a key, deleted or not, cannot become a table: use another name, or delete this bucket with \"rondo buckets drop\"")
+		return Entry{}, request.Reject(api.CodeConflict, "a bucket that %s, cannot become a table: use another name, or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)", api.BucketUsedDetail)
 	}
 	if held {
-		return Entry{}, request.Reject(api.CodeConflict, "n, group, resolve=merge and consistency=linearizable are fixed once the bucket has held a key, deleted or not: repeat them if you change other settings; or set them for a new bucket, and use \"rondo copy\"; or delete this bucket with \"rondo buckets drop\"")
+		return Entry{}, request.Reject(api.CodeConflict, "n, group, resolve=merge and consistency=linearizable are fixed once the bucket %s: repeat them if you change other settings; or set them for a new bucket, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW); or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)", api.BucketUsedDetail)
 	}
 	if e := checkEnoughOwnersResponded(layout, old.Settings.N, unreachable, "cannot set n, group, resolve=merge or consistency=linearizable, because they may hold keys of the bucket"); e != nil {
 		return Entry{}, e

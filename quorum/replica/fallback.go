@@ -41,6 +41,9 @@ func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *Fallb
 // storeHint checks and stores a write for an owner that is down. It need not enter the write gate: a
 // hint promises only eventual delivery, and goes to whichever nodes hold the key by then.
 func (r *Replica) storeHint(from ring.NodeID, own *ring.Layout, ringVersion uint64, n int, req *FallbackRequest) error {
+	if err := r.checkInService(); err != nil {
+		return err
+	}
 	partition := own.Partition(req.Key.Token)
 	if !own.OwnsOrWillOwn(req.Owner, partition, n) {
 		return NotOwnerError(own, ringVersion, "fallback replica: %s does not own partition %d (n=%d): bucket settings may still be propagating", req.Owner, partition, n)

@@ -21,6 +21,7 @@ func TestGoldenSamples(t *testing.T) {
 	read := message.ReadResult{Object: []byte("object"), Digest: 1, StableTimestamp: 2, Time: 3, Dirty: true, Freshness: message.Restarted}
 	position := Position{Partition: 3, Name: "name"}
 	page := &PageQuery{Span: Span{From: "a", To: "z", Reverse: true}, WithDigests: true, WithObjects: true}
+	buckets := &PageQuery{BucketsOnly: true}
 	summary := &PageQuery{SummaryOnly: true}
 	search := &PageQuery{Search: &SearchQuery{Index: "a,b", Ranges: []fields.Range{{From: "x", To: "y"}}}}
 
@@ -41,16 +42,16 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Wire("read batch response", ReadBatchResponse{Results: []BatchReadResult{
 			{ReadResult: read, HasObject: true},
 			{ReadResult: message.ReadResult{Digest: 4}},
-			{Err: refusal},
+			{Size: 5, Err: refusal},
 		}}),
 		golden.Wire("fallback request", FallbackRequest{Key: key, Owner: "n", Sync: true, Object: []byte("object")}),
 		golden.Wire("fallback response", FallbackResponse{RingVersion: 1, Digest: 2, Object: []byte("object")}),
 
 		golden.Wire("position", position),
-		golden.Wire("listing request", ScanRequest{Bucket: "b", Prefix: "p", After: position, Limit: 1, MaxScanned: 2, Partitions: []int{3, 9}}),
+		golden.Wire("listing request", ScanRequest{Bucket: "b", Prefix: "p", After: position, Limit: 1, MaxScanned: 2, MaxBytes: 4, Partitions: []int{3, 9}}),
 		golden.Wire("listing response", ScanResponse{
 			Reached:    position,
-			Entries:    []ScanEntry{{Position: position, State: vclock.Live}, {Position: Position{Partition: 9, Name: "a"}, State: vclock.Mixed}},
+			Entries:    []ScanEntry{{Position: position, State: vclock.Live, Size: 5}, {Position: Position{Partition: 9, Name: "a"}, State: vclock.Mixed}},
 			Abstained:  []int{4, 6},
 			CatchingUp: []PartitionFreshness{{Partition: 3, Freshness: message.Disconnected}, {Partition: 9, Freshness: message.Restarted}},
 		}),
@@ -61,6 +62,8 @@ func TestGoldenSamples(t *testing.T) {
 			{Position: position, State: vclock.Live, Dirty: true, Digest: 7, Object: []byte("object")},
 		}}, ScanResponse{Page: page}),
 		golden.Wire("listing request by sector", ScanRequest{Bucket: "b", Page: &PageQuery{BySector: true, Sectors: []int{3, 65535}}}),
+		golden.Wire("buckets request", ScanRequest{Page: buckets}),
+		golden.WireInto("buckets response", ScanResponse{Done: true, Page: buckets, Buckets: []string{"b"}, SettingsVersion: 2}, ScanResponse{Page: buckets}),
 		golden.Wire("summary request", ScanRequest{Bucket: "b", Page: summary}),
 		golden.WireInto("summary response", ScanResponse{Done: true, Page: summary, Summary: Summary{
 			Ready: true, Epoch: 1, Source: 2, Sectors: []api.SectorDigest{{Sector: 3, Changes: 4, Digest: 5}},

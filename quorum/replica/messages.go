@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"math"
+
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -132,6 +134,9 @@ type BatchReadResult struct {
 	// HasObject is false if the result holds only the digest.
 	HasObject bool
 
+	// Size is set, together with Err, if the object was not read because it may have this many bytes.
+	Size int
+
 	Err error
 }
 
@@ -140,6 +145,7 @@ func (m *ReadBatchResponse) Wire(c *wire.Codec) {
 	wire.List(c, &m.Results, 1, func(r *BatchReadResult) {
 		wireFlagAndError(c, &r.HasObject, &r.Err)
 		if r.Err != nil {
+			wire.Int(c, &r.Size, 0, math.MaxInt)
 			return
 		}
 		c.Fixed64(&r.Digest)

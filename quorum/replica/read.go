@@ -16,6 +16,13 @@ import (
 // MaxDiskReads is how many keys of one batch a replica reads from disk concurrently.
 const MaxDiskReads = 8
 
+// LargeObject is the size in bytes from which batches and listings learn the size of an object before they
+// read it.
+const LargeObject = 1 << 20
+
+// errLargeObject leaves a key of a batch to a read of its own.
+var errLargeObject = message.NewRefusal("the object is too large to be read in a batch")
+
 // TryRead is like Read, but reads from memory only and never blocks. If ok is false, call Read.
 func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error) {
 	result, err = r.readAndRevalidate(ringVersion, key, func() (object []byte, digest uint64, err error) {
@@ -134,8 +141,8 @@ func (r *Replica) HandleReadBatch(ctx context.Context, _ ring.NodeID, ringVersio
 }
 
 // ReadBatch reads many keys, starting with those in memory, and returns one result per key. Once
-// the objects exceed api.MaxBatchBytes, it returns only digests. The first object is always
-// included.
+// the objects exceed api.MaxBatchBytes, it returns only digests. Of a large object on disk, it returns
+// only the size.
 func (r *Replica) ReadBatch(ctx context.Context, ringVersion uint64, req *ReadBatchRequest) []BatchReadResult {
 	var mu sync.Mutex
 	var size int64 // of the objects included so far; guarded by mu
@@ -171,9 +178,15 @@ func (r *Replica) ReadBatch(ctx context.Context, ringVersion uint64, req *ReadBa
 			result := &results[i]
 			k := req.Keys[i]
 			result.Err = ctx.Err()
-			if result.Err == nil {
-				result.ReadResult, result.Err = r.Read("", ringVersion, k.Key, !k.WithObject)
+			if result.Err != nil {
+				return nil
 			}
+			if size := r.store.ReadSize(k.Key, LargeObject); size >= LargeObject {
+				result.Size = size
+				result.Err = errLargeObject
+				return nil
+			}
+			result.ReadResult, result.Err = r.Read("", ringVersion, k.Key, !k.WithObject)
 			limitSize(result, k.WithObject)
 			return nil
 		})

@@ -25,6 +25,9 @@ type Config struct {
 	// WriteLatency measures how long the store takes to merge objects.
 	WriteLatency *pacing.LatencyTracker
 
+	// OutOfService reports whether the cluster continues without this node; nil means never.
+	OutOfService func() bool
+
 	// Now returns the wall clock.
 	Now func() time.Time
 
@@ -61,6 +64,15 @@ type Replica struct {
 // New returns a replica. It starts no goroutines.
 func New(config Config) *Replica {
 	return &Replica{config: config, store: config.Store}
+}
+
+// checkInService refuses a write that the cluster would never get. Otherwise this node would complete the
+// quorum of a coordinator that does not know yet that it is excluded too. Salvage still needs reads.
+func (r *Replica) checkInService() error {
+	if r.config.OutOfService == nil || !r.config.OutOfService() {
+		return nil
+	}
+	return message.NewRefusal("this replica is fenced or its ring is superseded, so the cluster continues elsewhere")
 }
 
 // CompatibleLayout returns this node's ring, or an error if there is none or CheckRingVersion fails.

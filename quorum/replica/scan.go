@@ -70,6 +70,9 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 		err = s.scanFieldIndex(ctx)
 	case req.isSummary():
 		s.summarize(serving)
+	case req.isForBuckets():
+		s.response.SettingsVersion, _ = own.Settings()
+		s.response.Buckets, err = r.store.BucketsWithValues(ctx)
 	case req.isBySector():
 		err = s.scanKeys(ctx, slices.DeleteFunc(serving, s.skipsPartition))
 	case req.isSalvage():
@@ -99,6 +102,7 @@ type scanner struct {
 
 	scanned     int // index entries examined
 	objectBytes int // bytes of the objects read
+	totalSize   int // sum of ScanEntry.Size
 }
 
 // reportFreshness adds a partition to the response if this replica is catching up in it.
@@ -124,7 +128,8 @@ func (s *scanner) recordExamined(ctx context.Context, position Position, checkIn
 	s.response.Reached = position
 	withinLimits := s.scanned < s.req.MaxScanned && len(s.response.Entries) < s.req.Limit
 	canceled := s.scanned%checkInterval == 0 && ctx.Err() != nil
-	s.response.Done = withinLimits && !canceled
+	fillsPage := s.req.MaxBytes > 0 && s.totalSize >= s.req.MaxBytes
+	s.response.Done = withinLimits && !fillsPage && !canceled
 	return s.response.Done
 }
 
@@ -163,7 +168,7 @@ func (s *scanner) skipsKey(position Position) bool {
 func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 	req := s.req
 	checkInterval := listCheckInterval
-	if req.Page != nil {
+	if req.Page != nil || req.MaxBytes > 0 {
 		checkInterval = groupCheckInterval
 	}
 
@@ -190,6 +195,10 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 				return false
 			}
 		}
+		if req.MaxBytes > 0 {
+			entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position), LargeObject)
+			s.totalSize += entry.Size
+		}
 		s.response.Entries = append(s.response.Entries, entry)
 		return s.recordExamined(ctx, entry.Position, checkInterval)
 	}
@@ -208,10 +217,14 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 	return nil
 }
 
+func (s *scanner) keyAt(position Position) ring.Key {
+	return ring.NewKey(s.req.Bucket, position.Name).InPartition(position.Partition, s.layout.Partitions())
+}
+
 // completeGroupEntry fills in the fields that an entry of a key group has beyond the index. It
 // returns false if the entry does not fit into the response, or after an error.
 func (s *scanner) completeGroupEntry(entry *ScanEntry) (fits bool, err error) {
-	key := ring.NewKey(s.req.Bucket, entry.Name).InPartition(entry.Partition, s.layout.Partitions())
+	key := s.keyAt(entry.Position)
 	if s.req.Page.WithDigests {
 		if err := s.readObject(key, entry); err != nil {
 			return false, err

@@ -21,6 +21,7 @@ type ScanRequest struct {
 	After      Position   // start after this entry
 	Limit      int        // maximum number of entries to return
 	MaxScanned int        // maximum number of index entries to examine
+	MaxBytes   int        // unless 0, report the sizes of the objects, and stop once they add up to this
 	Partitions []int      // ascending
 	Page       *PageQuery // nil = list whole partitions
 }
@@ -31,13 +32,20 @@ func (q *ScanRequest) isBySector() bool { return q.Page != nil && q.Page.BySecto
 
 func (q *ScanRequest) isSummary() bool { return q.Page != nil && q.Page.SummaryOnly }
 
+func (q *ScanRequest) isForBuckets() bool { return q.Page != nil && q.Page.BucketsOnly }
+
 // listsWholePartitions reports whether the request is neither for a key group nor a search.
 func (q *ScanRequest) listsWholePartitions() bool {
-	return q.Page == nil || q.isBySector() || q.isSummary() || q.Page.Salvage && q.Page.Span == Span{}
+	if q.Page == nil {
+		return true
+	}
+	hasNoEntries := q.isSummary() || q.isForBuckets()
+	salvagesBucket := q.Page.Salvage && q.Page.Span == Span{}
+	return hasNoEntries || salvagesBucket || q.isBySector()
 }
 
 // PageQuery restricts a scan to a range of one key group, or turns it into a search of a field index,
-// a salvage, a listing by sector or a summary.
+// a salvage, a listing by sector, a summary or a list of buckets.
 type PageQuery struct {
 	Span
 	WithDigests bool         // include the digest of each key's object
@@ -54,6 +62,9 @@ type PageQuery struct {
 
 	// SummaryOnly asks for ScanResponse.Summary instead of entries.
 	SummaryOnly bool
+
+	// BucketsOnly asks for ScanResponse.Buckets instead of entries.
+	BucketsOnly bool
 }
 
 // SearchQuery selects entries of a field index.
@@ -127,6 +138,10 @@ type ScanResponse struct {
 	// Summary is set with PageQuery.SummaryOnly.
 	Summary Summary
 
+	// These are set with PageQuery.BucketsOnly.
+	Buckets         []string // IDs of those with values in any partition, whatever their generation
+	SettingsVersion uint64   // of the replica's bucket settings
+
 	// Page is that of the request. It is not sent, but the encoding depends on it.
 	Page *PageQuery
 }
@@ -167,6 +182,7 @@ type ScanEntry struct {
 	Dirty     bool         // key groups: the object may not be on disk yet
 	Digest    uint64       // with PageQuery.WithDigests
 	Object    []byte       // with PageQuery.WithObjects
+	Size      int          // with ScanRequest.MaxBytes: see Local.ReadSize
 	ValueSize int          // searches: the length of the value in Name
 }
 
@@ -177,6 +193,7 @@ func (q *ScanRequest) Wire(c *wire.Codec) {
 	q.After.Wire(c)
 	wire.Int(c, &q.Limit, 0, api.MaxPageKeys+1)
 	wire.Int(c, &q.MaxScanned, 0, MaxScanned)
+	wire.Int(c, &q.MaxBytes, 0, math.MaxInt)
 	wirePartitions(c, &q.Partitions)
 	wire.Optional(c, &q.Page, func(page *PageQuery) { page.wire(c) })
 }
@@ -184,7 +201,7 @@ func (q *ScanRequest) Wire(c *wire.Codec) {
 func (q *PageQuery) wire(c *wire.Codec) {
 	wire.Text(c, &q.From)
 	wire.Text(c, &q.To)
-	c.Bools(&q.Reverse, &q.WithDigests, &q.WithObjects, &q.Salvage, &q.BySector, &q.SummaryOnly)
+	c.Bools(&q.Reverse, &q.WithDigests, &q.WithObjects, &q.Salvage, &q.BySector, &q.SummaryOnly, &q.BucketsOnly)
 	if q.BySector {
 		wirePartitions(c, &q.Sectors)
 	}
@@ -226,6 +243,7 @@ func (r *ScanResponse) Wire(c *wire.Codec) {
 		wire.Text(c, &e.Name)
 		wire.Int(c, &e.State, 0, vclock.Mixed)
 		c.Check(e.State == vclock.Live || e.State == vclock.Mixed, "bad state")
+		wire.Int(c, &e.Size, 0, math.MaxInt)
 		ordered := previous.Before(e.Position)
 		if r.Page != nil && r.Page.Reverse {
 			ordered = e.Before(previous)
@@ -257,5 +275,9 @@ func (r *ScanResponse) Wire(c *wire.Codec) {
 	}
 	if r.Page != nil && r.Page.SummaryOnly {
 		r.Summary.wire(c)
+	}
+	if r.Page != nil && r.Page.BucketsOnly {
+		wire.List(c, &r.Buckets, 1, func(id *string) { wire.Text(c, id) })
+		c.Uvarint(&r.SettingsVersion)
 	}
 }

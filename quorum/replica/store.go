@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 
 	"github.com/rondodb/rondo/api"
@@ -25,6 +26,10 @@ type Local interface {
 
 	// Get reads an object. The caller may keep the bytes, but must not modify them.
 	Get(key ring.Key) (object []byte, digest uint64, err error)
+
+	// ReadSize returns an upper bound of the size of an object, without reading it. It may return less for
+	// one below negligible bytes, which must be at least 256 KiB. It may wait for the disk.
+	ReadSize(key ring.Key, negligible int) int
 
 	// MergeWrite merges object into the stored object, and reports whether the store now holds more than
 	// object. Once it returns, the write survives a crash of the process. It survives a power loss
@@ -66,6 +71,9 @@ type Local interface {
 	// ascending or reverse order. An entry is a value of size bytes followed by the key. complete is
 	// false if the store has not finished building the index.
 	Find(bucket, index, from, to string, reverse bool, yield func(entry string, size int) bool) (complete bool, err error)
+
+	// BucketsWithValues returns at least the IDs of all buckets in which a key has a value.
+	BucketsWithValues(ctx context.Context) ([]string, error)
 
 	// SectorDigests summarizes the Merkle trees of ascending partitions; see storage.MerkleTrees.
 	SectorDigests(partitions []int, n int) (sectors []api.SectorDigest, runID uint64, ready bool)

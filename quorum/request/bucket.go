@@ -42,6 +42,9 @@ type Bucket struct {
 	// Index lists the bucket's field indexes, one per line. See package fields.
 	Index string
 
+	// NoBackup excludes the bucket's keys from backups.
+	NoBackup bool
+
 	// Table is the schema of the DynamoDB table that the bucket stores, or "" if it is not a table.
 	// Only the HTTP layer interprets it.
 	Table string
@@ -194,7 +197,7 @@ func (b *Bucket) checkType() error {
 // stored on disk.
 func (b *Bucket) Wire(c *wire.Codec) {
 	isTable := b.Table != ""
-	c.Bools(&b.Sloppy, &b.LWW, &b.Merge, &b.Linearizable, &isTable)
+	c.Bools(&b.Sloppy, &b.LWW, &b.Merge, &b.Linearizable, &isTable, &b.NoBackup)
 	wire.Int(c, &b.N, 0, ring.MaxReplicas)
 	wire.Int(c, &b.R, MinLevel, ring.MaxReplicas)
 	wire.Int(c, &b.W, MinLevel, ring.MaxReplicas)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -36,6 +37,9 @@ type Error struct {
 
 	// RetryAfter is how long the client should wait after api.CodeOverloaded.
 	RetryAfter time.Duration
+
+	// ValueSize is the size in bytes of a value that was too large to be locked, and otherwise 0.
+	ValueSize int
 
 	// Err is the underlying error, if any.
 	Err error
@@ -92,8 +96,16 @@ func OverloadedError(excess string) *Error {
 }
 
 // ContentionError returns the error for an operation that has waited in vain for a locked key.
-func ContentionError() *Error {
-	return Reject(api.CodeContention, "other transactions kept a key locked: try again, allow a longer timeout, or send fewer concurrent requests for the same keys")
+func ContentionError(key ring.Key) *Error {
+	return Reject(api.CodeContention, "other requests kept %s busy: try again, or send fewer concurrent requests for it", DescribeKey(key))
+}
+
+// DescribeKey names a key in a message for the client. The only hidden keys that can be busy are tokens.
+func DescribeKey(key ring.Key) string {
+	if ring.IsHiddenBucket(key.Bucket) {
+		return "this idempotency key"
+	}
+	return fmt.Sprintf("key %q of bucket %s", key.Name, ring.BucketName(key.Bucket))
 }
 
 // TooManyBytes is the argument of OverloadedError when a request or response exceeds the memory budget.

@@ -95,6 +95,9 @@ func (v *Value) OlderSiblings() []vclock.Sibling {
 	return v.Restore.Older
 }
 
+// RestoresIfMissing reports whether the value is a restore with Restore.IfMissing.
+func (v *Value) RestoresIfMissing() bool { return v.Restore != nil && v.Restore.IfMissing }
+
 // Restore holds the state of a restored key other than its newest version.
 type Restore struct {
 	// Older holds the other siblings, newest first. Only their type, value and expiry are used.
@@ -102,6 +105,10 @@ type Restore struct {
 
 	// Revision is the revision that the key had in a linearizable bucket, or 0.
 	Revision uint64
+
+	// IfMissing makes the restore lose against every write that its context does not cover. That context
+	// is required, and is from a read that found no value.
+	IfMissing bool
 }
 
 // RestoreValue returns the value that writes all these versions of a key at once. They must be
@@ -145,6 +152,7 @@ func (r *Restore) check() *Error {
 // Wire encodes or decodes the restore as part of a forwarded write.
 func (r *Restore) Wire(c *wire.Codec) {
 	c.Uvarint(&r.Revision)
+	c.Bools(&r.IfMissing)
 	wire.List(c, &r.Older, 3, func(s *vclock.Sibling) {
 		c.Uvarint(&s.Expiry)
 		wire.Text(c, &s.ContentType)

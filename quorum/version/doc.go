@@ -8,6 +8,7 @@
 //	             "Dotted Version Vectors", 2010; see package vclock)
 //	document.go  merge buckets: JSON documents as CRDTs (see package document)
 //	register.go  linearizable buckets: the change function of CASPaxos (see package register)
+//	restore.go   restores that must not replace a write
 //	visible.go   what readers see of a stored object
 //
 // # Invariants

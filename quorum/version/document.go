@@ -18,8 +18,9 @@ import (
 // MaxRemovedCounters is how many removed counters a document retains for an owner that is down.
 const MaxRemovedCounters = 100_000
 
-// DocumentBase is what the coordinator read from the replicas before a write in a merge bucket.
-type DocumentBase struct {
+// ReadBase is what the coordinator read from the replicas before a write in a merge bucket. In
+// other buckets, the restore of a missing key may have one too.
+type ReadBase struct {
 	// Object is the merged result of the read.
 	Object vclock.Object
 
@@ -39,7 +40,7 @@ type DocumentBase struct {
 }
 
 // seenByAllOwners reports whether every owner had a version when the base was read.
-func (b *DocumentBase) seenByAllOwners(dot vclock.Dot) bool {
+func (b *ReadBase) seenByAllOwners(dot vclock.Dot) bool {
 	for _, clock := range b.OwnerClocks {
 		if !clock.Contains(dot) {
 			return false
@@ -54,13 +55,27 @@ func (w *Write) ReplacesDocument() bool {
 	return w.IsBlind() && !w.Value.Patch
 }
 
+// mergedWithBase returns everything that the coordinator knows about the key.
+func (w *Write) mergedWithBase(stored vclock.Object) vclock.Object {
+	read := document.WithoutCollected(w.Base.Object, stored, w.Base.StableTimestamp)
+	return vclock.MergeObjects(stored.YieldToRestore(read, w.Base.StableTimestamp), read)
+}
+
 // applyToDocument applies the write to the join of the stored object and Base. The new version
 // includes both, so it replaces all their siblings.
 func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 	if !w.Value.Delete && !api.IsJSON(w.Value.ContentType) {
 		return vclock.Object{}, request.Reject(api.CodeInvalidArgument, `a merge bucket accepts only JSON objects, such as {"a":1}, not values of type %q`, w.Value.ContentType)
 	}
-	old := vclock.MergeObjects(stored, document.WithoutCollected(w.Base.Object, stored, w.Base.StableTimestamp))
+	old := w.mergedWithBase(stored)
+	if w.Value.RestoresIfMissing() {
+		if w.isEarlierAttempt(old) {
+			return w.repeatAttempt(old), nil
+		}
+		if err := w.checkStillMissing(old, timestampFloor); err != nil {
+			return vclock.Object{}, err
+		}
+	}
 	replaced := w.replacedContext(old)
 	if w.Context != nil && !w.EmptyContext {
 		// The read found everything that the context covers, except what was collected or lost.
@@ -77,6 +92,7 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 		return vclock.Object{}, timestampError(err)
 	}
 	change := document.Version{Dot: vclock.Dot{Actor: w.Actor, Counter: old.Clock.NextCounter(w.Actor)}, Time: timestamp}
+	change.Weak = w.Value.RestoresIfMissing()
 
 	doc, expiry, err := w.currentDocument(old, change)
 	if err != nil {
@@ -93,6 +109,7 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 		return vclock.Object{}, request.Reject(api.CodeInvalidArgument, "the value would expire after the year 2250")
 	}
 	sibling := vclock.Sibling{Time: timestamp, Expiry: expiry, ContentType: vclock.TypeDocument, Value: doc.Encode()}
+	sibling.Precedence = w.precedence(old, old.Clock)
 	object, _ := old.Put(w.Actor, old.Clock, sibling)
 	if e := w.checkDocumentSize(before, doc, object); e != nil {
 		return vclock.Object{}, e
@@ -155,7 +172,7 @@ func (w *Write) currentDocument(object vclock.Object, change document.Version) (
 	if HasExpired(expiry, w.Base.Now) {
 		doc.Expire(w.Base.Now)
 	}
-	if w.Base.FromEachRegion {
+	if w.Base.FromEachRegion && !change.Weak {
 		doc.RemoveExpired(change)
 	}
 	return doc, expiry, nil
@@ -166,6 +183,11 @@ func (w *Write) changeDocument(doc *document.Document, change document.Version, 
 	switch {
 	case w.Value.Patch:
 		return doc.Patch(change, w.Value.Bytes)
+	case change.Weak:
+		// The document has no value. What it still holds is only hidden, because a write that the restore
+		// has not seen may have extended its TTL.
+		doc.Expire(change.Time)
+		return doc.Put(change, w.Value.Bytes, vclock.Clock{})
 	case w.Value.Delete:
 		return doc.Put(change, nil, replaced)
 	}
@@ -209,6 +231,7 @@ func (w *Write) checkDocumentSize(before, after document.Document, object vclock
 // A replica that missed a document, or garbage collected it, may create the key again after the
 // document has expired. The new document must not revive the old one, so the old one is hidden.
 func JoinDocuments(object vclock.Object, now uint64) (doc document.Document, expiry uint64, err error) {
+	object = object.HideOverruled()
 	expired := 0
 	neverExpires := false
 	for _, s := range object.Siblings {
@@ -265,8 +288,10 @@ func documentError(err error) *request.Error {
 	switch {
 	case errors.Is(err, document.ErrTooManyFields):
 		e.Code = api.CodeTooLarge
-	case errors.Is(err, document.ErrNotNumber), errors.Is(err, document.ErrNotObject):
+	case errors.Is(err, document.ErrNotNumber), errors.Is(err, document.ErrNotObject), errors.Is(err, document.ErrUnpatchable):
 		e.Code = api.CodeConflict
+	case errors.Is(err, document.ErrOutOfBounds):
+		e.Code = api.CodeOutOfBounds
 	case errors.Is(err, document.ErrUnseenAdditions):
 		e.Code = api.CodeConflict
 		e.Detail += ": read the key again, or use PATCH, which keeps additions"

@@ -16,6 +16,17 @@ const SiblingsWarning = 25
 // covers. A last-write-wins bucket then keeps only the newest sibling.
 func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 	replaced := w.replacedContext(stored)
+	if w.Value.RestoresIfMissing() {
+		stored = ResolveSiblings(w.Type, w.mergedWithBase(stored))
+		if w.isEarlierAttempt(stored) {
+			return w.repeatAttempt(stored), nil
+		}
+		if err := w.checkStillMissing(stored, timestampFloor); err != nil {
+			return vclock.Object{}, err
+		}
+		replaced.Clock = replaced.Clock.Join(stored.Clock)
+	}
+	replaced.Clock = withOverruled(replaced.Clock, stored)
 	now := w.Now()
 	timestamp, err := NextTimestamp(now, max(stored.MaxTime(), replaced.Time, timestampFloor))
 	if err != nil {
@@ -25,6 +36,7 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 	timestamp += uint64(len(w.Value.OlderSiblings()))
 
 	sibling := vclock.Sibling{Time: timestamp, Tombstone: w.Value.Delete}
+	sibling.Precedence = w.precedence(stored, replaced.Clock)
 	if !w.Value.Delete {
 		sibling.ContentType = w.Value.ContentType
 		sibling.Value = w.Value.Bytes
@@ -70,6 +82,7 @@ func (w *Write) addRestoredSiblings(object vclock.Object, replaced vclock.Contex
 	seen := replaced
 	for _, older := range slices.Backward(w.Value.OlderSiblings()) {
 		sibling := vclock.Sibling{Time: timestamp, Expiry: older.Expiry, ContentType: older.ContentType, Value: older.Value}
+		sibling.Precedence = w.precedence(object, replaced.Clock)
 		var dot vclock.Dot
 		object, dot = object.Put(w.Actor, replaced.Clock, sibling)
 		seen = seen.With(dot, timestamp)

@@ -7,9 +7,9 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// Visible returns an object as readers see it: expired versions become tombstones, and the siblings
-// of a document are joined into one JSON value. The argument is not modified. If a document cannot
-// be decoded, Visible returns it unchanged, together with the error.
+// Visible returns an object as readers see it: expired and overruled versions become tombstones, and
+// the siblings of a document are joined into one JSON value. The argument is not modified. If a document
+// cannot be decoded, Visible returns it unchanged, together with the error.
 func Visible(object vclock.Object, clock func() time.Time) (vclock.Object, error) {
 	if object.IsDocument() {
 		return renderDocument(object, Nanos(clock()))
@@ -18,6 +18,7 @@ func Visible(object vclock.Object, clock func() time.Time) (vclock.Object, error
 		// All readers must agree on when a register expires, so its leader decides that.
 		return object, nil
 	}
+	object = object.HideOverruled()
 	if !slices.ContainsFunc(object.Siblings, func(s vclock.Sibling) bool { return s.Expiry != 0 }) {
 		return object, nil
 	}
@@ -57,7 +58,7 @@ func HasExpired(expiry, now uint64) bool {
 // HasLiveValue reports whether an object has a version that is neither deleted nor expired at the
 // given time, in nanoseconds since 1970.
 func HasLiveValue(object vclock.Object, now uint64) bool {
-	return slices.ContainsFunc(object.Siblings, func(s vclock.Sibling) bool {
+	return slices.ContainsFunc(object.HideOverruled().Siblings, func(s vclock.Sibling) bool {
 		return !s.Tombstone && !s.Expired(now)
 	})
 }

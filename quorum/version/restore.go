@@ -1,0 +1,110 @@
+package version
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/storage/document"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// A restore of a missing key must lose against every write that its read has not seen. If the
+// coordinator knows such a write, it rejects the restore. For all others, the restored version is weak:
+// see vclock.Precedence.
+
+// isEarlierAttempt reports whether an object holds exactly what this restore would write. An attempt with
+// an unknown outcome may have reached only this replica, and must be repeatable.
+func (w *Write) isEarlierAttempt(object vclock.Object) bool {
+	seen := w.replacedContext(object).Clock
+	newest := vclock.Sibling{Expiry: w.Value.Expiry, ContentType: w.Value.ContentType, Value: w.Value.Bytes}
+	wanted := append([]vclock.Sibling{newest}, w.Value.OlderSiblings()...)
+	return slices.EqualFunc(object.Siblings, wanted, func(stored, saved vclock.Sibling) bool {
+		return vclock.IsWeak(stored) && !seen.Contains(stored.Dot) && stored.Expiry == saved.Expiry && hasSameValue(stored, saved)
+	})
+}
+
+// hasSameValue reports whether a stored version has the value of one that is being restored.
+func hasSameValue(stored, saved vclock.Sibling) bool {
+	if stored.ContentType != vclock.TypeDocument {
+		return stored.ContentType == saved.ContentType && bytes.Equal(stored.Value, saved.Value)
+	}
+	doc, err := document.Decode(stored.Value)
+	if err != nil {
+		return false // readers report a document that cannot be decoded
+	}
+	normalized, err := document.PatchJSON(saved.Value, []byte("{}"))
+	return err == nil && bytes.Equal(doc.AppendJSON(nil), normalized)
+}
+
+// repeatAttempt makes the object of an earlier attempt the result of this write. New versions would
+// survive the delete of a client that has read the earlier ones.
+func (w *Write) repeatAttempt(object vclock.Object) vclock.Object {
+	newest := object.Siblings[0]
+	w.Created = Created{
+		Dot:       newest.Dot,
+		Timestamp: newest.Time,
+		Expiry:    newest.Expiry,
+		Context:   object.Context(),
+		Siblings:  len(object.Siblings),
+	}
+	return object
+}
+
+// checkStillMissing rejects the restore of a missing key if the key has a value, or was written after
+// the read whose context the restore has.
+func (w *Write) checkStillMissing(object vclock.Object, timestampFloor uint64) error {
+	seen := w.replacedContext(object).Clock
+	now := max(w.Base.Now, vclock.ExpiryDeleted)
+	hasValue := false
+	for _, s := range object.HideOverruled().Siblings {
+		// The replicas that were read may already have garbage collected such a version.
+		mayBeCollected := s.Time <= timestampFloor && (s.Tombstone || s.Expired(timestampFloor))
+		if mayBeCollected {
+			continue
+		}
+		if !seen.Contains(s.Dot) {
+			return request.Reject(api.CodePreconditionFailed, "the key has changed since it was read: nothing was written")
+		}
+		hasValue = hasValue || !s.Tombstone && !s.Expired(now)
+	}
+
+	if hasValue && object.IsDocument() { // each version may have removed what the others have kept
+		doc, _, err := JoinDocuments(object, now)
+		if err != nil {
+			return err
+		}
+		hasValue = doc.Exists()
+	}
+	if hasValue {
+		return request.Reject(api.CodePreconditionFailed, "the key exists: nothing was written")
+	}
+	return nil
+}
+
+// precedence returns the precedence of the new version. replaced covers the stored versions that it
+// replaces.
+func (w *Write) precedence(stored vclock.Object, replaced vclock.Clock) vclock.Precedence {
+	if w.Value.RestoresIfMissing() {
+		return vclock.Weak
+	}
+	keepsWeakVersion := slices.ContainsFunc(stored.Siblings, func(s vclock.Sibling) bool {
+		return vclock.IsWeak(s) && !replaced.Contains(s.Dot)
+	})
+	if keepsWeakVersion && w.Type != request.LastWriteWins {
+		return vclock.BesideWeak
+	}
+	return vclock.Normal
+}
+
+// withOverruled extends a clock by the overruled versions of an object. Every write replaces those, so
+// that they do not reappear when the version that hides them is replaced.
+func withOverruled(replaced vclock.Clock, object vclock.Object) vclock.Clock {
+	for i := range object.Siblings {
+		if s := &object.Siblings[i]; s.IsOverruled(object.Siblings) {
+			replaced = replaced.With(s.Dot)
+		}
+	}
+	return replaced
+}

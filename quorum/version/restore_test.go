@@ -1,0 +1,208 @@
+package version
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+var restoreTime = time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC)
+
+const savedDocument = `{"n":"text","o":{"a":1},"v":"saved"}`
+
+// restoreTest writes one key of a bucket. Each write has another coordinator.
+type restoreTest struct {
+	*testing.T
+	kind  request.BucketType
+	actor vclock.Actor
+}
+
+func forEachLeaderlessType(t *testing.T, test func(r *restoreTest)) {
+	for name, settings := range map[string]request.Bucket{"siblings": {}, "lww": {LWW: true}, "merge": {Merge: true}} {
+		t.Run(name, func(t *testing.T) { test(&restoreTest{T: t, kind: settings.Type()}) })
+	}
+}
+
+func putOf(text string) Write {
+	return Write{Value: request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(text)}}
+}
+
+func patchOf(text string) Write {
+	w := putOf(text)
+	w.Value.Patch = true
+	return w
+}
+
+func deletion() Write { return Write{Value: request.Value{Delete: true}} }
+
+func restoreAfterReading(read vclock.Object) Write {
+	w := putOf(savedDocument)
+	w.Value.Restore = &request.Restore{IfMissing: true}
+	w.Context = new(read.Context())
+	w.Base = ReadBase{Now: Nanos(restoreTime), FromEachRegion: true}
+	return w
+}
+
+// try applies a write on a coordinator whose clock is at an offset from restoreTime.
+func (r *restoreTest) try(stored vclock.Object, offset time.Duration, w Write, floor uint64) (vclock.Object, error) {
+	r.actor++
+	w.Type = r.kind
+	w.Actor = r.actor
+	w.MaxValue = 1 << 20
+	w.Now = func() time.Time { return restoreTime.Add(offset) }
+	object, err := w.Apply(stored, floor)
+	if err != nil {
+		return object, err
+	}
+	return vclock.DecodeObject(vclock.AppendObject(nil, object))
+}
+
+func (r *restoreTest) write(stored vclock.Object, offset time.Duration, w Write) vclock.Object {
+	object, err := r.try(stored, offset, w, 0)
+	require.NoError(r, err)
+	return object
+}
+
+func (r *restoreTest) restore(stored vclock.Object) vclock.Object {
+	return r.write(stored, 0, restoreAfterReading(stored))
+}
+
+func (r *restoreTest) merge(a, b vclock.Object) vclock.Object {
+	merged := ResolveSiblings(r.kind, vclock.MergeObjects(a, b))
+	assert.Equal(r, merged, ResolveSiblings(r.kind, vclock.MergeObjects(b, a)), "in the other order")
+	return merged
+}
+
+func (r *restoreTest) values(object vclock.Object) (values []string) {
+	visible, err := Visible(object, func() time.Time { return restoreTime })
+	require.NoError(r, err)
+	for _, s := range visible.Siblings {
+		if !s.Tombstone {
+			values = append(values, string(s.Value))
+		}
+	}
+	return values
+}
+
+func TestRestoreLosesAgainstUnseenPut(t *testing.T) {
+	forEachLeaderlessType(t, func(r *restoreTest) {
+		for _, offset := range []time.Duration{-time.Hour, -1, 0, time.Second} {
+			written := r.write(vclock.Object{}, offset, putOf(`{"v":1}`))
+			merged := r.merge(written, r.restore(vclock.Object{}))
+			assert.Equal(r, []string{`{"v":1}`}, r.values(merged), offset)
+
+			next := putOf(`{"v":2}`)
+			next.Context = new(written.Context())
+			assert.Equal(r, []string{`{"v":2}`}, r.values(r.write(merged, time.Hour, next)), "after the next write")
+		}
+	})
+}
+
+func TestRestoreLosesAgainstUnseenDelete(t *testing.T) {
+	forEachLeaderlessType(t, func(r *restoreTest) {
+		for _, offset := range []time.Duration{-time.Hour, 0, time.Hour} {
+			merged := r.merge(r.write(vclock.Object{}, offset, deletion()), r.restore(vclock.Object{}))
+			assert.Empty(r, r.values(merged), offset)
+			assert.Equal(r, vclock.Deleted, merged.State())
+			at, _ := merged.CollectableAt()
+			assert.GreaterOrEqual(r, at, Nanos(restoreTime), "a late message must not bring the restored version back")
+			assert.Equal(r, []string{savedDocument}, r.values(r.restore(merged)), "after another restore")
+		}
+	})
+}
+
+func TestCoordinatorChecksThatKeyIsStillMissing(t *testing.T) {
+	forEachLeaderlessType(t, func(r *restoreTest) {
+		var none vclock.Object
+		deleted := r.write(none, -time.Second, deletion())
+		_, err := r.try(deleted, 0, restoreAfterReading(none), 0)
+		assert.ErrorContains(r, err, "has changed")
+
+		restored, err := r.try(deleted, 0, restoreAfterReading(none), deleted.MaxTime())
+		require.NoError(r, err, "other replicas may have collected the tombstone")
+		assert.Equal(r, []string{savedDocument}, r.values(restored))
+		assert.Equal(r, []string{savedDocument}, r.values(r.write(restored, 0, restoreAfterReading(none))), "after a retry")
+
+		expiring := putOf(`{"x":1}`)
+		expiring.TTL = time.Minute
+		assert.Equal(r, []string{savedDocument}, r.values(r.restore(r.write(none, -time.Hour, expiring))))
+		live := r.write(none, 0, expiring)
+		_, err = r.try(live, time.Hour, restoreAfterReading(live), 0)
+		assert.ErrorContains(r, err, "exists", "it has expired only by the coordinator's clock")
+	})
+}
+
+func TestWriteAfterRestoreKeepsItAsSibling(t *testing.T) {
+	r := &restoreTest{T: t, kind: request.DefaultBucket.Type()}
+	added := putOf("1")
+	added.EmptyContext = true
+	restored := r.restore(vclock.Object{})
+	want := []string{"1", savedDocument}
+	assert.Equal(t, want, r.values(r.write(restored, time.Second, added)))
+	assert.Equal(t, want, r.values(r.merge(restored, r.write(vclock.Object{}, time.Hour, added))), "much later, through a stale replica")
+}
+
+func TestRestoredFieldsLoseAfterPatch(t *testing.T) {
+	r := &restoreTest{T: t, kind: request.Merging}
+	patched := r.write(r.restore(vclock.Object{}), time.Second, patchOf(`{"p":1}`))
+	for _, change := range []string{`2`, `{"$add":2}`} {
+		unseen := r.write(vclock.Object{}, -time.Second, patchOf(fmt.Sprintf(`{"n":%s,"o":%[1]s}`, change)))
+		assert.Equal(t, []string{`{"n":2,"o":2,"p":1,"v":"saved"}`}, r.values(r.merge(patched, unseen)), change)
+	}
+}
+
+func TestOverruledRestoreLeavesDocumentAsItWas(t *testing.T) {
+	r := &restoreTest{T: t, kind: request.Merging}
+	expiring := putOf(`{"old":1}`)
+	expiring.TTL = time.Minute
+	old := r.write(vclock.Object{}, -time.Hour, expiring)
+	extension := patchOf(`{"new":1}`)
+	extension.Value.TTL = -1
+	unseen := r.write(old, -time.Hour, extension)
+	assert.Equal(t, []string{`{"new":1,"old":1}`}, r.values(r.merge(unseen, r.restore(old))), "the TTL was extended")
+
+	deleted := r.write(old, -time.Hour, deletion())
+	assert.Equal(t, []string{`{"new":1}`}, r.values(r.merge(unseen, r.restore(deleted))), "deleted fields stay deleted")
+}
+
+func TestStableTombstoneDoesNotDiscardRestoredDocument(t *testing.T) {
+	r := &restoreTest{T: t, kind: request.Merging}
+	uncollected := r.write(vclock.Object{}, -time.Hour, deletion())
+	patch := patchOf(`{"n":1}`)
+	patch.Base = ReadBase{Object: r.restore(vclock.Object{}), StableTimestamp: uncollected.MaxTime()}
+	assert.Equal(t, []string{`{"n":1,"o":{"a":1},"v":"saved"}`}, r.values(r.write(uncollected, time.Second, patch)))
+}
+
+func TestRestoreDoesNotReplaceAnotherRestore(t *testing.T) {
+	forEachLeaderlessType(t, func(r *restoreTest) {
+		other := restoreAfterReading(vclock.Object{})
+		other.Value.Bytes = []byte(`{"v":"other"}`)
+		_, err := r.try(r.restore(vclock.Object{}), time.Hour, other, 0)
+		assert.ErrorContains(r, err, "has changed")
+	})
+}
+
+func TestDeleteOfFirstAttemptCoversRepeatedRestore(t *testing.T) {
+	forEachLeaderlessType(t, func(r *restoreTest) {
+		restore := restoreAfterReading(vclock.Object{})
+		restore.Value.Bytes = []byte(`{"z": null, "$a": [1, 2]}`)
+		if r.kind == request.DefaultBucket.Type() {
+			for i := range request.MaxSiblings - 1 {
+				restore.Value.Restore.Older = append(restore.Value.Restore.Older, vclock.Sibling{Value: []byte{byte(i)}})
+			}
+		}
+		first := r.write(vclock.Object{}, 0, restore)
+		repeated := r.write(first, time.Second, restore)
+		require.Equal(r, r.values(first), r.values(repeated))
+
+		remove := deletion()
+		remove.Context = new(first.Context())
+		assert.Empty(r, r.values(r.write(repeated, 2*time.Second, remove)))
+	})
+}

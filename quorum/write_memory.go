@@ -1,0 +1,63 @@
+package quorum
+
+import (
+	"context"
+
+	"github.com/rondodb/rondo/quorum/request"
+)
+
+// Some writes read the object that they replace, which may be far larger than their request. They reserve
+// memory for it first. Unlike with Config.Memory, they wait if there is none, because the writes of one
+// batch would otherwise refuse each other.
+const (
+	// maxReplacedBytes limits that memory on one node. A write that needs more runs alone.
+	maxReplacedBytes = 96 << 20
+
+	// minReplacedBytes is the size below which an object needs no reservation.
+	minReplacedBytes = 256 << 10
+)
+
+// reserveReplaced waits until there is memory to read the key from all replicas, judging by the local one.
+// The write must not wait for another write until it has called releaseReplaced.
+func (w *write) reserveReplaced(ctx context.Context) *request.Error {
+	if w.replacedBytes > 0 || w.options.finishesTxn { // the latter must not queue behind clients; see lane
+		return nil
+	}
+	size := w.storedSize(ctx)
+	if size < minReplacedBytes {
+		return nil
+	}
+
+	// A write that starts too late would time out, and open the circuit breakers of healthy replicas.
+	ctx, cancel := withHalfDeadline(ctx)
+	defer cancel()
+	copies := len(w.target.replicas) + 1 // the store reads the object again to update it
+	bytes := min(int64(size)*int64(copies), maxReplacedBytes)
+	if w.c.replacedMemory.Acquire(ctx, bytes) != nil {
+		return request.OverloadedError(request.TooManyBytes)
+	}
+	w.replacedBytes = bytes
+	return nil
+}
+
+// releaseReplaced undoes reserveReplaced.
+func (w *write) releaseReplaced() {
+	if w.replacedBytes > 0 {
+		w.c.replacedMemory.Release(w.replacedBytes)
+		w.replacedBytes = 0
+	}
+}
+
+// storedSize returns the size of the local object; see replica.Local.ReadSize.
+func (w *write) storedSize(ctx context.Context) int {
+	if object, _, cached := w.c.store.TryGet(w.key, false); cached {
+		return len(object)
+	}
+	ctx, cancel := withHalfDeadline(ctx)
+	defer cancel()
+	size, err := runDiskWork(ctx, w.c, func() (int, error) { return w.c.store.ReadSize(w.key, minReplacedBytes), nil })
+	if err != nil { // the disk stalls, and the write must reach its update, which leaves it to another owner
+		return 0
+	}
+	return size
+}
