@@ -13,6 +13,9 @@ import (
 const (
 	manifestDir     = "backups"
 	dataDir         = "data"
+	holdDir         = "holds"
+	markerDir       = "published"
+	stateDir        = "state"
 	manifestSuffix  = ".json"
 	dataSuffix      = ".zst"
 	encryptedSuffix = ".age" // follows dataSuffix
@@ -30,9 +33,13 @@ const (
 // Backup is the manifest of a backup. It is never encrypted.
 type Backup struct {
 	Format  int    `json:"format"`
-	Cluster string `json:"cluster"` // ID of the cluster, as in api.LastBackup
+	Cluster string `json:"cluster"` // ID of the cluster, as in api.Lineage
 
-	// Number is one more than that of the previous manifest, even a damaged one. It orders backups
+	// Epoch and Mark distinguish the cluster from others with the same ID; see api.Lineage.
+	Epoch uint64          `json:"epoch,omitempty"`
+	Mark  api.LineageMark `json:"mark,omitzero"`
+
+	// Number is higher than that of any earlier manifest, even a damaged one. It orders backups
 	// independently of clocks.
 	Number int64 `json:"number"`
 
@@ -63,10 +70,10 @@ type Backup struct {
 	// write.
 	MayMissWrites bool `json:"may_miss_writes,omitempty"`
 
-	// Consistent is set if writes were paused while the keys were read.
+	// Consistent is set if no linearizable bucket was written while those were read.
 	Consistent bool `json:"consistent,omitempty"`
 
-	// MaySplitTransactions is set if they were not, and the cluster uses transactions.
+	// MaySplitTransactions is set if Consistent is not, and the cluster uses transactions.
 	MaySplitTransactions bool `json:"may_split_transactions,omitempty"`
 }
 
@@ -76,6 +83,7 @@ type Range struct {
 	// previous range and of this one. It is "" if the range holds the new lines of an incremental backup.
 	Bounds string `json:"cut"`
 
+	// FirstBucket and LastBucket are the lowest and the highest name among the buckets of its keys.
 	FirstBucket string `json:"first_bucket"`
 	LastBucket  string `json:"last_bucket"`
 	Keys        int64  `json:"keys"`
@@ -115,6 +123,9 @@ func (f File) path() string {
 	return dataDir + "/" + f.Name + dataSuffix
 }
 
+// spansBucket reports whether the range may contain keys of a bucket.
+func (r *Range) spansBucket(name string) bool { return r.FirstBucket <= name && name <= r.LastBucket }
+
 // files returns the base file of a range, and its delta if it has one.
 func (r *Range) files() []File {
 	if r.Changes == nil {
@@ -137,8 +148,14 @@ func (b *Backup) Warnings() (warnings []string) {
 	return warnings
 }
 
-// Summary describes the backup for a listing.
-func (b *Backup) Summary() api.Backup {
+// ExcludedBuckets returns the sorted names of the buckets of which the backup has only the settings.
+func (b *Backup) ExcludedBuckets() []string {
+	names := slices.Sorted(maps.Keys(b.Buckets))
+	return slices.DeleteFunc(names, func(name string) bool { return b.Buckets[name].IsBackedUp() })
+}
+
+// summary returns what the manifest contributes to Overview.Describe.
+func (b *Backup) summary() api.Backup {
 	summary := api.Backup{
 		ID:            b.Name(),
 		Began:         b.Began,
@@ -155,6 +172,7 @@ func (b *Backup) Summary() api.Backup {
 		Warnings:      b.Warnings(),
 	}
 	slices.Sort(summary.Buckets)
+	summary.ExcludedBuckets = b.ExcludedBuckets()
 	for file := range b.Files() {
 		summary.StoredBytes += file.Size
 	}
@@ -182,7 +200,27 @@ func (b *Backup) Files() map[File]bool {
 	return all
 }
 
+// hasUnencryptedData reports whether any keys or users are in an unencrypted file.
+func (b *Backup) hasUnencryptedData() bool {
+	if b.Users != nil && !b.Users.Encrypted {
+		return true
+	}
+	return slices.ContainsFunc(b.Ranges, func(r Range) bool { return !r.File.Encrypted || r.Changes != nil })
+}
+
+// NeedsFile reports whether one of Files has this name in the store, as in FileError.File.
+func (b *Backup) NeedsFile(name string) bool {
+	for file := range b.Files() {
+		if file.path() == name {
+			return true
+		}
+	}
+	return false
+}
+
 // path returns the name of the manifest in a store.
 func (b *Backup) path() string {
-	return fmt.Sprintf("%s/%s-%d%s", manifestDir, b.Ended.UTC().Format(manifestTimeFormat), b.Number, manifestSuffix)
+	return fmt.Sprintf("%s/%s-%d%s", manifestDir, formatFileTime(b.Ended), b.Number, manifestSuffix)
 }
+
+func formatFileTime(t time.Time) string { return t.UTC().Format(manifestTimeFormat) }

@@ -109,11 +109,15 @@ func newTable(keys, size int) *table {
 // write makes a backup as the command does.
 func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err error) {
 	ctx := context.Background()
-	catalog, err := ReadCatalog(ctx, s)
+	l, err := OpenLocation(ctx, s, asCluster("c"))
 	if err != nil {
 		return nil, nil, err
 	}
-	w, err = NewWriter(ctx, s, "c", catalog, t.recipients)
+	defer func() { err = errors.Join(err, l.Discard(ctx), l.Close(ctx)) }()
+	if err := l.Claim(ctx); err != nil {
+		return nil, nil, err
+	}
+	w, err = l.NewWriter(ctx, t.recipients)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -143,7 +147,7 @@ func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err err
 	if err := rules.Set(keep); err != nil {
 		return w, b, err
 	}
-	_, err = rules.Prune(ctx, s, "c")
+	_, err = l.Prune(ctx, rules)
 	return w, b, err
 }
 
@@ -154,7 +158,11 @@ func restore(t *testing.T, s store.Store, b *Backup, identities ...age.Identity)
 	require.NoError(t, err)
 	values := map[string]string{}
 	for _, part := range r.RangesOfBucket("") {
-		objects, err := r.ReadRange(t.Context(), part)
+		var objects []api.Object
+		err := r.ForEachBatch(t.Context(), part, func(batch []api.Object) error {
+			objects = append(objects, batch...)
+			return nil
+		})
 		require.NoError(t, err)
 		for _, o := range objects {
 			values[o.Bucket+"/"+string(o.Key)] = string(o.Values[0].Data)
@@ -195,7 +203,7 @@ func TestSecondBackup(t *testing.T) {
 		again, b2, err := keys.write(s, "")
 		require.NoError(t, err, "nothing has changed")
 		assert.Equal(t, int64(1), again.WrittenFiles.Load(), "nothing has changed")
-		assert.Equal(t, b1.Number+1, b2.Number, "nothing has changed")
+		assert.Less(t, b1.Number, b2.Number, "nothing has changed")
 		for round := range 3 {
 			keys.change(100, strings.Repeat("x", round+1))
 			next, b, err := keys.write(s, "")
@@ -281,7 +289,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 // it.
 func TestBackupsAfterClockWasAhead(t *testing.T) {
 	s := newMemory()
-	ahead := &Backup{Format: manifestFormat, Number: 7, Ended: time.Now().AddDate(1, 0, 0)}
+	ahead := &Backup{Format: manifestFormat, Cluster: "c", Number: time.Now().AddDate(1, 0, 0).Unix(), Ended: time.Now().AddDate(1, 0, 0)}
 	ahead.Ended = ahead.Ended.Truncate(time.Second)
 	text, err := encodeManifest(ahead)
 	require.NoError(t, err)
@@ -291,9 +299,9 @@ func TestBackupsAfterClockWasAhead(t *testing.T) {
 	catalog, err := ReadCatalog(t.Context(), s)
 	require.NoError(t, err)
 	require.Len(t, catalog, 2)
-	require.Equal(t, int64(8), catalog.LastIntact().Number)
+	require.Equal(t, ahead.Number+1, catalog.LastIntact().Number)
 	chosen := catalog.Until(ahead.Ended).LastIntact()
-	assert.Equal(t, int64(7), chosen.Number, "the time of backup 7 selects backup %d", chosen.Number)
+	assert.Equal(t, ahead.Number, chosen.Number)
 }
 
 // The newest backup of each hour, day and week is kept, as far back as the rules say.
@@ -349,7 +357,7 @@ func TestKeepPrefersCompleteBackups(t *testing.T) {
 	}
 }
 
-// Files that only removed backups need are deleted too, once they are a day old.
+// Files that only removed backups need are deleted too.
 func TestPrune(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, keys := newMemory(), newTable(20, 1000)
@@ -368,9 +376,7 @@ func TestPrune(t *testing.T) {
 		for _, b := range all {
 			restore(t, s, b)
 		}
-		if n := len(s.files); n > 6 { // including two manifests and the fence
-			t.Errorf("remaining files: got %d (%v), want at most 6", n, slices.Sorted(maps.Keys(s.files)))
-		}
+		assert.LessOrEqual(t, len(s.namesIn(dataDir)), 3)
 	})
 }
 
@@ -395,7 +401,7 @@ func TestVerify(t *testing.T) {
 			return files, wrong
 		}
 		files, wrong := verify()
-		assert.Equal(t, len(s.files)-2, files, "files read")
+		assert.Equal(t, len(s.namesIn(dataDir)), files, "files read")
 		assert.Nil(t, wrong, "damaged files")
 		var victim string
 		for name := range s.files {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
 )
 
@@ -27,6 +28,15 @@ type CatalogEntry struct {
 	path     string
 	modified time.Time // by the store's clock
 	fence    fence     // the newest one in the store
+	isHidden bool      // it is late and lacks files, so catalogs omit it
+}
+
+// ID returns the Name of the backup.
+func (e *CatalogEntry) ID() string { return e.Ended.Format(time.RFC3339) }
+
+// isForeign reports whether the backup is known not to be of the cluster with a lineage, which may be nil.
+func (e *CatalogEntry) isForeign(lineage *api.Lineage) bool {
+	return lineage != nil && e.Backup != nil && !e.Backup.BelongsTo(lineage)
 }
 
 // parseManifestName returns the entry for a file name, or false if that is not the name of a
@@ -47,7 +57,7 @@ func parseManifestName(name string) (CatalogEntry, bool) {
 	return CatalogEntry{Number: number, Ended: ended, path: name}, true
 }
 
-// ReadCatalog reads all manifests in a store. A damaged or unreadable one does not make it fail,
+// ReadCatalog reads all manifests in a store. A damaged, lost or unreadable one does not make it fail,
 // but gets a CatalogEntry with Err set. It omits a manifest that was published after its files were pruned.
 func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 	return ReadPartialCatalog(ctx, s, func(*Backup) bool { return true })
@@ -57,7 +67,7 @@ func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 // It calls isWanted for each intact backup, oldest first. It omits those that are not wanted, except for
 // the newest one and the predecessors of unusable manifests.
 func ReadPartialCatalog(ctx context.Context, s store.Store, isWanted func(*Backup) bool) (Catalog, error) {
-	listed, err := listManifests(ctx, s)
+	listed, err := listWithLost(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -82,24 +92,31 @@ func ReadPartialCatalog(ctx context.Context, s store.Store, isWanted func(*Backu
 
 // ReadCatalogFor is like ReadCatalog, but reads only the manifests that a restore needs: that of the
 // backup with the given Name, the newest one, and the predecessors of those that are unusable.
-func ReadCatalogFor(ctx context.Context, s store.Store, name string) (Catalog, error) {
-	listed, err := listManifests(ctx, s)
+// Unless lineage is nil, it also reads the newest backup of that cluster.
+func ReadCatalogFor(ctx context.Context, s store.Store, name string, lineage *api.Lineage) (Catalog, error) {
+	listed, err := listWithLost(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	var catalog Catalog
 	needsIntact := true
+	needsOwn := true
 	for i, entry := range slices.Backward(listed) {
-		if !needsIntact && entry.Ended.Format(time.RFC3339) != name {
+		isNeeded := needsIntact || entry.ID() == name
+		if !isNeeded && !needsOwn {
 			continue
 		}
 		exists, err := readEntry(ctx, s, &entry, i == len(listed)-1)
 		if err != nil {
 			return nil, err
 		}
-		if exists {
-			catalog = append(catalog, entry)
-			needsIntact = entry.Backup == nil
+		if !exists || !isNeeded && entry.isForeign(lineage) {
+			continue
+		}
+		catalog = append(catalog, entry)
+		needsIntact = entry.Backup == nil
+		if entry.Backup != nil && !entry.isForeign(lineage) {
+			needsOwn = false
 		}
 	}
 	slices.Reverse(catalog)
@@ -108,14 +125,18 @@ func ReadCatalogFor(ctx context.Context, s store.Store, name string) (Catalog, e
 
 // readEntry sets the Backup or the Err of a listed entry. exists is false if the backup was pruned.
 func readEntry(ctx context.Context, s store.Store, entry *CatalogEntry, isNewest bool) (exists bool, err error) {
+	if entry.Err != nil { // it is lost
+		return true, nil
+	}
 	entry.Backup, err = readManifest(ctx, s, entry.path)
 	if errors.Is(err, errMissing) && !isNewest {
-		return false, nil // another process has just pruned it; that never happens to the newest
+		return false, nil // another process has just pruned it; retention never removes the newest
 	}
 	if err == nil && entry.isLate() {
 		err = checkFilesExist(ctx, s, entry.Backup)
 	}
 	if errors.Is(err, errFileRemoved) {
+		entry.isHidden = true
 		return false, nil
 	}
 	if err != nil && !errors.As(err, &entry.Err) {
@@ -124,15 +145,16 @@ func readEntry(ctx context.Context, s store.Store, entry *CatalogEntry, isNewest
 	return true, nil
 }
 
-// listManifests returns the entries of all manifests, oldest first, without reading them.
-func listManifests(ctx context.Context, s store.Store) ([]CatalogEntry, error) {
+// listManifests returns the entries of all manifests, oldest first, without reading them. It also returns
+// the newest fence.
+func listManifests(ctx context.Context, s store.Store) ([]CatalogEntry, fence, error) {
 	files, err := s.List(ctx, manifestDir)
 	if err != nil {
-		return nil, err
+		return nil, fence{}, err
 	}
 	newestFence, err := readFence(ctx, s, files)
 	if err != nil {
-		return nil, err
+		return nil, fence{}, err
 	}
 	var listed []CatalogEntry
 	for _, f := range files {
@@ -142,10 +164,12 @@ func listManifests(ctx context.Context, s store.Store) ([]CatalogEntry, error) {
 			listed = append(listed, entry)
 		}
 	}
-	slices.SortFunc(listed, func(a, b CatalogEntry) int {
-		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
-	})
-	return listed, nil
+	slices.SortFunc(listed, compareEntries)
+	return listed, newestFence, nil
+}
+
+func compareEntries(a, b CatalogEntry) int {
+	return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
 }
 
 // readManifest reads and decodes a manifest. Errors that concern only this file are a *FileError.
@@ -222,4 +246,16 @@ func (c Catalog) Until(at time.Time) Catalog {
 		}
 	}
 	return nil
+}
+
+// PreferOwn returns the catalog without the backups of other clusters, unless the cluster with a lineage has
+// none. It keeps the backup that ended exactly at a time, and the unusable manifests, which may be its own.
+func (c Catalog) PreferOwn(lineage *api.Lineage, at time.Time) Catalog {
+	own := slices.DeleteFunc(slices.Clone(c), func(entry CatalogEntry) bool {
+		return entry.isForeign(lineage) && !entry.Ended.Equal(at)
+	})
+	if own.LastIntact() == nil {
+		return c
+	}
+	return own
 }

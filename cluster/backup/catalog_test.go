@@ -50,7 +50,7 @@ func TestCatalogForRestoreHoldsOnlyNeededManifests(t *testing.T) {
 		names[intact]:  {intact, damagedNewest - 1, damagedNewest},
 		names[damaged]: {damaged - 1, damaged, damagedNewest - 1, damagedNewest},
 	} {
-		catalog, err := ReadCatalogFor(t.Context(), location, name)
+		catalog, err := ReadCatalogFor(t.Context(), location, name, nil)
 		require.NoError(t, err)
 		var numbers []int64
 		for _, entry := range catalog {

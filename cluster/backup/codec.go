@@ -11,6 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/internal/budget"
 )
 
 // codec compresses and decompresses whole files. It is safe for concurrent use.
@@ -28,15 +29,48 @@ func newCodec(identities Identities) (codec, error) {
 	if err != nil {
 		return codec{}, fmt.Errorf("create compressor: %w", err)
 	}
-	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(concurrency))
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(concurrency), zstd.WithDecodeAllCapLimit(true))
 	if err != nil {
 		return codec{}, fmt.Errorf("create decompressor: %w", err)
 	}
 	return codec{Encoder: encoder, Decoder: decoder, identities: identities}, nil
 }
 
-// decodeFile reads, verifies, decrypts and decompresses a data file.
+// compress compresses text into a buffer that need not grow, even for appendNonce.
+func (c codec) compress(text []byte) []byte {
+	const trailer = 16
+	return c.EncodeAll(text, make([]byte, 0, c.MaxEncodedSize(len(text))+trailer))
+}
+
+// decompress decompresses the content of a file. It first adds the size that the file declares to the
+// reservation of ctx. The decoder must have zstd.WithDecodeAllCapLimit, to refuse more than that.
+func decompress(ctx context.Context, decoder *zstd.Decoder, file File, compressed []byte) ([]byte, error) {
+	const undeclaredSize = 1 << 10 // the encoder omits the size of a tiny text
+	var header zstd.Header
+	if err := header.Decode(compressed); err != nil {
+		return nil, &FileError{File: file.path(), Err: err}
+	}
+	if header.FrameContentSize > maxFileText {
+		return nil, &FileError{File: file.path(), Err: zstd.ErrDecoderSizeExceeded}
+	}
+	size := int64(header.FrameContentSize) + undeclaredSize
+	if err := budget.ReservationOf(ctx).Add(ctx, textCopies*size); err != nil {
+		return nil, err
+	}
+	text, err := decoder.DecodeAll(compressed, make([]byte, 0, size))
+	if err != nil {
+		return nil, &FileError{File: file.path(), Err: err}
+	}
+	return text, nil
+}
+
+// decodeFile reads, verifies, decrypts and decompresses a data file. It adds the memory for each step to
+// the reservation of ctx beforehand.
 func (c codec) decodeFile(ctx context.Context, s store.Store, file File) ([]byte, error) {
+	const fileCopies = 2 // as read, and as decrypted
+	if err := budget.ReservationOf(ctx).Add(ctx, fileCopies*file.Size); err != nil {
+		return nil, err
+	}
 	compressed, err := readVerified(ctx, s, file)
 	if err != nil {
 		return nil, err
@@ -47,17 +81,17 @@ func (c codec) decodeFile(ctx context.Context, s store.Store, file File) ([]byte
 			return nil, err
 		}
 	}
-	text, err := c.DecodeAll(compressed, nil)
-	if err != nil {
-		return nil, &FileError{File: file.path(), Err: err}
-	}
-	return text, nil
+	return decompress(ctx, c.Decoder, file, compressed)
 }
 
 // readLines reads the lines of a base file or a delta.
 func (c codec) readLines(ctx context.Context, s store.Store, file File) (lineSet, error) {
 	text, err := c.decodeFile(ctx, s, file)
 	if err != nil {
+		return nil, err
+	}
+	count := int64(bytes.Count(text, []byte("\n")))
+	if err := budget.ReservationOf(ctx).Add(ctx, lineOverhead*count); err != nil {
 		return nil, err
 	}
 	lines := lineSet{}
@@ -85,7 +119,7 @@ func (c codec) readRange(ctx context.Context, s store.Store, r *Range) (lineSet,
 		}
 		lines.applyDelta(delta)
 	}
-	if checksum(lines.sortedBytes()) != r.Checksum {
+	if lines.checksum() != r.Checksum {
 		return nil, &FileError{File: r.File.path(), Err: errors.New("after applying its changes, the keys do not match the checksum in the manifest")}
 	}
 	return lines, nil

@@ -26,12 +26,22 @@
 //	catalog.go     lists the manifests in a store, including unusable ones
 //	lines.go       the lines of a range, and deltas between them
 //	codec.go       reads, checks and decompresses data files
+//	memory.go      limits the memory of ranges
 //	encryption.go  age keys, and the secret that protects the metadata
 //	writer.go      writes a backup
 //	incremental.go inherits unchanged keys from the previous backup
 //	sidecar.go     stores the digests and indexes for that
 //	reader.go      reads a backup
 //	verify.go      checks all files
-//	retention.go   selects and removes old backups
+//	location.go    opens a store for changes, and cleans up after a failed backup
+//	owner.go       decides which cluster may change a store
+//	hold.go        protects running backups and restores, and kept backups, from pruning
+//	inventory.go   knows which backups need which files
+//	scrub.go       verifies a share of the files before each backup
+//	loss.go        notices manifests that have vanished
+//	overview.go    reports damaged, kept and lost backups
+//	record.go      encodes the small files that are overwritten
+//	retention.go   selects the backups to keep
+//	prune.go       removes backups, and the files that none needs
 //	fence.go       recognizes manifests that were published after their files were pruned
 package backup

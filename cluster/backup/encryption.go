@@ -9,7 +9,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -112,6 +111,7 @@ func (r Recipients) unseal(sealed []byte) ([]byte, error) {
 
 func (r Recipients) encrypt(plain []byte) ([]byte, error) {
 	var encrypted bytes.Buffer
+	encrypted.Grow(len(plain) + len(plain)/100) // with room for the header and the tags of a large file
 	w, err := age.Encrypt(&encrypted, r.keys...)
 	if err != nil {
 		return nil, fmt.Errorf("encrypt: %w", err)
@@ -158,9 +158,10 @@ func (ids Identities) decrypt(f File, encrypted []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("decrypt %s: %w", f.path(), err)
 	}
-	plain, err := io.ReadAll(r)
-	if err != nil {
+	var plain bytes.Buffer
+	plain.Grow(len(encrypted) + bytes.MinRead)
+	if _, err := plain.ReadFrom(r); err != nil {
 		return nil, fmt.Errorf("decrypt %s: %w", f.path(), err)
 	}
-	return plain, nil
+	return plain.Bytes(), nil
 }

@@ -11,6 +11,8 @@ import (
 	"filippo.io/age"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
 )
 
 func newKey(t *testing.T) (*age.X25519Identity, Recipients) {
@@ -49,20 +51,17 @@ func TestEncryptedBackups(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, int64(2), w.WrittenFiles.Load(), "one range and the manifest")
 
-		time.Sleep(2 * orphanGracePeriod)
+		time.Sleep(3 * day)
 		otherIdentity, otherRecipients := newKey(t)
 		keys.recipients = otherRecipients
 		third := mustWrite(t, keys, s, "1d")
-		const manifestsAndFence = 3
-		if want := manifestsAndFence + len(second.Files()) + len(third.Files()); len(s.files) != want {
-			t.Errorf("%d files are left, want %d", len(s.files), want)
-		}
+		assert.Len(t, s.namesIn(dataDir), len(second.Files())+len(third.Files()))
 		assert.Equal(t, keys.values, restore(t, s, second, identity))
 		assert.Equal(t, keys.values, restore(t, s, third, otherIdentity))
 
 		r, err := NewReader(s, third, Identities{identity})
 		if err == nil {
-			_, err = r.ReadRange(t.Context(), &third.Ranges[0])
+			err = r.ForEachBatch(t.Context(), &third.Ranges[0], func([]api.Object) error { return nil })
 		}
 		assert.ErrorIs(t, err, ErrWrongIdentity)
 		assert.NotErrorAs(t, err, new(*FileError), "a wrong key is not damage")

@@ -17,14 +17,14 @@ var fenceName = regexp.MustCompile(`^backups/pruned-([1-9]\d{0,17})\.json$`)
 // writer from publishing its manifest afterward, so readers use the fence to recognize that manifest.
 // The zero value fences nothing.
 type fence struct {
-	number int64           // of the newest manifest at that time
+	number int64           // the highest that a manifest or a dead writer had at that time
 	known  map[string]bool // paths of the manifests whose files were kept
 }
 
 func (f fence) path() string { return fmt.Sprintf("%s/pruned-%d.json", manifestDir, f.number) }
 
 // isLate reports whether Prune may have removed files of a manifest. One with a higher number builds on
-// a backup that was kept, and its own files are too new.
+// a backup that was kept, and its own files did not exist yet.
 func (e *CatalogEntry) isLate() bool {
 	return e.Number <= e.fence.number && !e.fence.known[e.path]
 }
@@ -88,16 +88,12 @@ var errFileRemoved = errors.New("was removed while this backup ran: is another b
 
 // checkFilesExist fails with errFileRemoved unless a store has all files of a backup.
 func checkFilesExist(ctx context.Context, s store.Store, b *Backup) error {
-	files, err := s.List(ctx, dataDir)
+	stored, err := listDataFiles(ctx, s)
 	if err != nil {
 		return err
 	}
-	sizes := map[string]int64{}
-	for _, file := range files {
-		sizes[file.Name] = file.Size
-	}
 	for file := range b.Files() {
-		if sizes[file.path()] != file.Size {
+		if stored[file.path()].Size != file.Size {
 			return fmt.Errorf("%s %w", file.path(), errFileRemoved)
 		}
 	}

@@ -117,7 +117,8 @@ func (b *bitmap) add(i int) {
 
 // increment is the state of a backup that reads only the changed sectors.
 type increment struct {
-	ranges []*inheritedRange
+	ranges  []*inheritedRange
+	sectors bitmap // those that have changed
 
 	// pending holds the old lines of the changed sectors. Those that are added again stay where they are,
 	// and leave this map. The rest belong to keys that were changed or deleted.
@@ -128,7 +129,12 @@ type increment struct {
 // inheritedRange is a copy of a range of the previous backup.
 type inheritedRange struct {
 	Range
-	removed bitmap // the content of Range.Removed
+	isLoaded bool   // whether its index and its bitmap have been read
+	removed  bitmap // the content of Range.Removed
+
+	// These count its lines in the changed sectors.
+	changedKeys  int64
+	changedBytes int64
 }
 
 type linePosition struct {
@@ -138,10 +144,11 @@ type linePosition struct {
 
 // Inherit tries to reuse the keys of all sectors that have the same digests as in the previous backup.
 // If ok is true, the caller must add exactly the keys in the changed sectors, and all keys of the buckets
-// that the previous backup lacks. Otherwise it must add all keys.
+// that the previous backup lacks or excludes. Otherwise it must add all keys.
 //
-// It must be called before the first key is added. It calls progress after each range, concurrently.
-func (w *Writer) Inherit(ctx context.Context, current *Digests, progress func()) (changed []int, ok bool, err error) {
+// It must be called before the first key is added. It reads only the indexes that the given buckets
+// need, because their writes may be paused. Keys of other buckets must wait for InheritRest.
+func (w *Writer) Inherit(ctx context.Context, current *Digests, buckets []string) (changed []int, ok bool, err error) {
 	if reason := w.reasonNotToInherit(); reason != "" {
 		w.SetFullReason(reason)
 		return nil, false, nil
@@ -155,10 +162,12 @@ func (w *Writer) Inherit(ctx context.Context, current *Digests, progress func())
 		w.SetFullReason("buckets were created, dropped or reconfigured")
 		return nil, false, nil
 	}
-	if len(changed) > maxChangedSectors {
+	expectedLines := w.previous.Keys * int64(len(changed)) / api.Sectors
+	if len(changed) > maxChangedSectors || expectedLines > maxPendingLines {
 		return nil, false, w.fallBackToFull(errTooManyChanges)
 	}
-	inc, err := w.newIncrement(ctx, changed, progress)
+	inc := newIncrement(w.previous, changed)
+	err = w.loadIndexes(ctx, inc, func(r *Range) bool { return slices.ContainsFunc(buckets, r.spansBucket) })
 	if err != nil {
 		return nil, false, w.fallBackToFull(err)
 	}
@@ -166,14 +175,18 @@ func (w *Writer) Inherit(ctx context.Context, current *Digests, progress func())
 	w.increment = inc
 	w.backup.Increments = w.previous.Increments + 1
 	w.backup.RemovedBytes = w.previous.RemovedBytes
-	w.backup.InheritedKeys = w.previous.Keys - int64(len(inc.pending))
-	inheritedBytes := w.previous.Bytes
-	for entry := range inc.pending {
-		inheritedBytes -= entry.lineSize()
-	}
-	w.Keys.Store(w.backup.InheritedKeys)
-	w.Bytes.Store(inheritedBytes)
 	return changed, true, nil
+}
+
+// InheritRest reads the indexes that a successful Inherit has left out. It must be called before Close,
+// unless Inherit was given all buckets. If it returns a reason, the writer must be aborted, and a new one
+// must be given all keys.
+func (w *Writer) InheritRest(ctx context.Context) (fullReason string, err error) {
+	err = w.loadIndexes(ctx, w.increment, func(*Range) bool { return true })
+	if err != nil {
+		err = w.fallBackToFull(err)
+	}
+	return w.backup.FullReason, err
 }
 
 // SetFullReason records why this backup reads all keys. Inherit does so itself. The reason is stored
@@ -198,7 +211,7 @@ func (w *Writer) fallBackToFull(err error) error {
 func (w *Writer) reasonNotToInherit() string {
 	previous := w.previous
 	switch {
-	case previous == nil, previous.Cluster != w.backup.Cluster:
+	case previous == nil:
 		return "there is no previous backup of this cluster to build on"
 	case previous.Digests == nil, slices.ContainsFunc(previous.Ranges, func(r Range) bool { return r.Index == nil }):
 		return "the previous backup could not track changes"
@@ -206,26 +219,36 @@ func (w *Writer) reasonNotToInherit() string {
 		return "the limit of consecutive incremental backups was reached"
 	case previous.RemovedBytes*removedBytesRatio > previous.Bytes:
 		return "the previous backup holds too many replaced or deleted values"
-	case !w.hasFiles(slices.Collect(maps.Keys(previous.Files()))):
-		return "a file of the previous backup is missing"
+	}
+	files := slices.Collect(maps.Keys(previous.Files()))
+	switch {
+	case !w.hasFiles(files):
+		return "a file of the previous backup is missing or damaged"
+	case !w.areYounger(files, maxReuseAge):
+		return "the files of the previous backup are too old to be reused"
 	}
 	return ""
 }
 
-// newIncrement finds the lines of the changed sectors in the previous backup.
-func (w *Writer) newIncrement(ctx context.Context, changed []int, progress func()) (*increment, error) {
+func newIncrement(previous *Backup, changed []int) *increment {
 	inc := &increment{pending: map[indexEntry]linePosition{}}
-	for _, r := range w.previous.Ranges {
+	for _, r := range previous.Ranges {
 		inc.ranges = append(inc.ranges, &inheritedRange{Range: r})
 	}
-	if len(changed) == 0 {
-		return inc, nil
-	}
-	var sectors bitmap
 	for _, sector := range changed {
-		sectors.add(sector)
+		inc.sectors.add(sector)
 	}
-	err := ForEachParallel(ctx, concurrency, inc.ranges, func(r *inheritedRange) error {
+	return inc
+}
+
+// loadIndexes finds the lines of the changed sectors in the selected ranges that are not loaded yet. If
+// it succeeds, it counts their other lines as inherited.
+func (w *Writer) loadIndexes(ctx context.Context, inc *increment, selects func(*Range) bool) error {
+	ranges := slices.DeleteFunc(slices.Clone(inc.ranges), func(r *inheritedRange) bool { return r.isLoaded || !selects(&r.Range) })
+	err := ForEachParallel(ctx, concurrency, ranges, func(r *inheritedRange) error {
+		if len(inc.sectors) == 0 {
+			return nil
+		}
 		index, _, err := w.readSidecar(ctx, r.Index)
 		if err != nil {
 			return err
@@ -234,20 +257,30 @@ func (w *Writer) newIncrement(ctx context.Context, changed []int, progress func(
 		if err != nil {
 			return err
 		}
-		progress()
-		return inc.addPending(r, index, sectors)
+		return inc.addPending(r, index)
 	})
-	return inc, err
+	if err != nil {
+		return err
+	}
+	for _, r := range ranges {
+		r.isLoaded = true
+		w.backup.InheritedKeys += r.Keys - r.changedKeys
+		w.Keys.Add(r.Keys - r.changedKeys)
+		w.Bytes.Add(r.Bytes - r.changedBytes)
+	}
+	return nil
 }
 
-// addPending records the lines of a range that are in the given sectors.
-func (inc *increment) addPending(r *inheritedRange, index []byte, sectors bitmap) error {
+// addPending records the lines of a range that are in the changed sectors.
+func (inc *increment) addPending(r *inheritedRange, index []byte) error {
 	inc.mu.Lock()
 	defer inc.mu.Unlock()
 	for number := range len(index) / indexEntrySize {
 		entry := indexEntry(index[number*indexEntrySize:])
-		if sectors.has(entry.sector()) && !r.removed.has(number) {
+		if inc.sectors.has(entry.sector()) && !r.removed.has(number) {
 			inc.pending[entry] = linePosition{keyRange: r, number: number}
+			r.changedKeys++
+			r.changedBytes += entry.lineSize()
 		}
 	}
 	if len(inc.pending) > maxPendingLines {
@@ -266,6 +299,9 @@ func (inc *increment) keepLine(entry indexEntry) bool {
 // finishIncrement removes the lines that were not added again, and puts the inherited ranges into the
 // manifest.
 func (w *Writer) finishIncrement(ctx context.Context) error {
+	if slices.ContainsFunc(w.increment.ranges, func(r *inheritedRange) bool { return !r.isLoaded }) {
+		return errors.New("internal error: an inherited range was not checked for obsolete keys")
+	}
 	modified := map[*inheritedRange]bool{}
 	for entry, position := range w.increment.pending {
 		r := position.keyRange
@@ -282,7 +318,7 @@ func (w *Writer) finishIncrement(ctx context.Context) error {
 			return nil
 		}
 		// It is not encrypted, because both the next backup and a restore must read it.
-		content := appendBackupNumber(w.codec.EncodeAll(r.removed, nil), w.backup.Number)
+		content := w.appendNonce(w.codec.EncodeAll(r.removed, nil))
 		file, err := w.putFile(ctx, newFile(content), content)
 		r.Removed = &file
 		return err

@@ -31,12 +31,14 @@ func (t *table) digests() *Digests {
 // writeChanges makes a backup that is incremental if it can be.
 func writeChanges(t *testing.T, keys *table, s *memory, digests *Digests) (*Writer, *Backup) {
 	t.Helper()
-	catalog, err := ReadCatalog(t.Context(), s)
+	l, err := OpenLocation(t.Context(), s, asCluster("c"))
 	require.NoError(t, err)
-	w, err := NewWriter(t.Context(), s, "c", catalog, keys.recipients)
+	defer func() { assert.NoError(t, l.Close(t.Context())) }()
+	require.NoError(t, l.Claim(t.Context()))
+	w, err := l.NewWriter(t.Context(), keys.recipients)
 	require.NoError(t, err)
 	w.rangeBits = keys.rangeBits
-	changed, inherits, err := w.Inherit(t.Context(), digests, func() {})
+	changed, inherits, err := w.Inherit(t.Context(), digests, []string{"b0", "b1", "b2"})
 	require.NoError(t, err)
 	for _, name := range slices.Sorted(maps.Keys(keys.values)) {
 		if inherits && !slices.Contains(changed, sectorOf(name)) {
@@ -74,13 +76,13 @@ func TestIncrementalBackupsSurvivePruning(t *testing.T) {
 			original := maps.Clone(keys.values)
 			first, _ := writeChanges(t, keys, s, keys.digests())
 			for round := 1; round <= 4; round++ {
-				time.Sleep(2 * orphanGracePeriod)
+				time.Sleep(3 * day)
 				keys.change(5, strings.Repeat("x", round))
 				if round == 4 {
 					keys.values = original // lines that were removed come back
 				}
 				w, b := writeChanges(t, keys, s, keys.digests())
-				_, err := (&Retention{{count: 1, unit: 'h'}}).Prune(t.Context(), s, "c")
+				_, err := prune(t, s, keepOneDay)
 				require.NoError(t, err)
 				assert.Equal(t, round, b.Increments)
 				assert.Empty(t, b.FullReason)

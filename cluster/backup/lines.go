@@ -2,6 +2,8 @@ package backup
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
 	"maps"
 	"slices"
 
@@ -14,7 +16,22 @@ type lineSet map[string][]byte
 
 // sortedBytes returns all lines, sorted bytewise, so that equal sets give equal files.
 func (lines lineSet) sortedBytes() []byte {
-	return bytes.Join(slices.SortedFunc(maps.Values(lines), bytes.Compare), nil)
+	sorted := lines.sorted()
+	if len(sorted) == 1 {
+		return sorted[0] // a large key is not copied
+	}
+	return bytes.Join(sorted, nil)
+}
+
+func (lines lineSet) sorted() [][]byte { return slices.SortedFunc(maps.Values(lines), bytes.Compare) }
+
+// checksum returns the checksum of sortedBytes, without copying the lines.
+func (lines lineSet) checksum() string {
+	hash := sha256.New()
+	for _, line := range lines.sorted() {
+		hash.Write(line)
+	}
+	return hex.EncodeToString(hash.Sum(nil))
 }
 
 // deltaTo returns the delta that turns lines into target.

@@ -34,7 +34,7 @@ func TestForeignFilesStay(t *testing.T) {
 		for _, name := range foreign {
 			require.NoError(t, s.Put(t.Context(), name, []byte("{}")))
 		}
-		time.Sleep(2 * orphanGracePeriod)
+		time.Sleep(3 * day)
 		mustWrite(t, newTable(3, 10), s, "1d")
 		for _, name := range foreign {
 			if s.files[name] == nil {
@@ -76,7 +76,7 @@ func TestDamagedManifest(t *testing.T) {
 				oldKeys := newTable(3, 10)
 				old := mustWrite(t, oldKeys, s, "")
 				s.files[old.path()] = []byte(text)
-				time.Sleep(2 * orphanGracePeriod)
+				time.Sleep(3 * day)
 
 				keys := newTable(3, 20)
 				mustWrite(t, keys, s, "1d")
@@ -90,12 +90,13 @@ func TestDamagedManifest(t *testing.T) {
 				assert.Equal(t, keys.values, restore(t, s, all[0]))
 				assert.Equal(t, oldKeys.values, restore(t, s, old))
 				keep := Retention{{1, 'd'}}
-				held, err := keep.Prune(t.Context(), s, "c")
+				held, err := prune(t, s, keep)
 				require.NoError(t, err, "with the damaged manifest")
 				assert.NotZero(t, held.HeldBytes, "with the damaged manifest")
 				assert.Zero(t, held.Bytes, "with the damaged manifest")
 				delete(s.files, old.path())
-				freed, err := keep.Prune(t.Context(), s, "c")
+				forgetLost(t, s)
+				freed, err := prune(t, s, keep)
 				require.NoError(t, err, "without it")
 				assert.Equal(t, PruneResult{Bytes: held.HeldBytes}, freed, "without it")
 			})
@@ -112,7 +113,7 @@ func TestBackupsOfOtherClustersStay(t *testing.T) {
 		text, err := encodeManifest(foreign)
 		require.NoError(t, err)
 		s.files[foreign.path()] = text
-		time.Sleep(2 * orphanGracePeriod)
+		time.Sleep(3 * day)
 
 		for range 3 {
 			mustWrite(t, newTable(4, 200), s, "1d")
@@ -137,7 +138,7 @@ func TestLaterFormatIsUnreadable(t *testing.T) {
 	_, _, err := keys.write(s, "")
 	assert.ErrorIs(t, err, store.ErrUnreadable)
 	keep := Retention{{1, 'd'}}
-	_, err = keep.Prune(t.Context(), s, "c")
+	_, err = prune(t, s, keep)
 	assert.ErrorIs(t, err, store.ErrUnreadable)
 }
 

@@ -1,16 +1,15 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/internal/budget"
 )
 
 // The errors of NewReader if the identities do not suit the backup.
@@ -24,6 +23,7 @@ type Reader struct {
 	store  store.Store
 	codec  codec
 	backup *Backup
+	memory *budget.Pool
 }
 
 // NewReader returns a reader for a backup. An encrypted backup requires identities. An unencrypted
@@ -35,11 +35,14 @@ func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error)
 	if !b.Encrypted && len(identities) > 0 {
 		return nil, fmt.Errorf("the backup of %s %w", b.Name(), ErrNotEncrypted)
 	}
+	if b.Encrypted && b.hasUnencryptedData() {
+		return nil, fmt.Errorf("the backup of %s claims to be encrypted, but has unencrypted data: Rondo did not write its manifest", b.Name())
+	}
 	codec, err := newCodec(identities)
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{store: s, codec: codec, backup: b}, nil
+	return &Reader{store: s, codec: codec, backup: b, memory: budget.NewPool(rangeMemory)}, nil
 }
 
 // Users returns the users in the backup, with their password hashes.
@@ -65,17 +68,40 @@ func (r *Reader) RangesOfBucket(bucket string) []*Range {
 	var selected []*Range
 	for i := range r.backup.Ranges {
 		keyRange := &r.backup.Ranges[i]
-		spansBucket := keyRange.FirstBucket <= bucket && bucket <= keyRange.LastBucket
-		if bucket == "" || spansBucket {
+		if bucket == "" || keyRange.spansBucket(bucket) {
 			selected = append(selected, keyRange)
 		}
 	}
 	return selected
 }
 
-// ReadRange returns the keys of a range with their buckets and values, grouped by bucket. A damaged or
-// unreadable file gives a *FileError.
-func (r *Reader) ReadRange(ctx context.Context, keyRange *Range) ([]api.Object, error) {
+// ForEachBatch passes the keys of a range to process, with their buckets and values, grouped by bucket and
+// up to api.MaxBatch at a time. It waits while concurrent calls use too much memory, so process must not
+// read another range. A damaged or unreadable file gives a *FileError.
+func (r *Reader) ForEachBatch(ctx context.Context, keyRange *Range, process func([]api.Object) error) error {
+	memory := r.memory.NewReservation(nil)
+	defer memory.Release()
+	lines, err := r.readCurrentLines(budget.WithReservation(ctx, memory), keyRange)
+	if err != nil {
+		return err
+	}
+	for batch := range slices.Chunk(lines, api.MaxBatch) {
+		objects := make([]api.Object, len(batch))
+		for i, line := range batch {
+			if err := json.Unmarshal(line, &objects[i]); err != nil {
+				return &FileError{File: keyRange.File.path(), Err: err}
+			}
+		}
+		clear(batch) // frees the text before the last batch is processed
+		if err := process(objects); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readCurrentLines returns the sorted lines of a range, without the removed ones.
+func (r *Reader) readCurrentLines(ctx context.Context, keyRange *Range) ([][]byte, error) {
 	lines, err := r.codec.readRange(ctx, r.store, keyRange)
 	if err != nil {
 		return nil, err
@@ -84,16 +110,11 @@ func (r *Reader) ReadRange(ctx context.Context, keyRange *Range) ([]api.Object, 
 	if err != nil {
 		return nil, err
 	}
-	objects := make([]api.Object, 0, len(lines))
-	for number, line := range slices.SortedFunc(maps.Values(lines), bytes.Compare) {
-		if removed.has(number) {
-			continue
+	current := make([][]byte, 0, len(lines))
+	for number, line := range lines.sorted() {
+		if !removed.has(number) {
+			current = append(current, line)
 		}
-		var object api.Object
-		if err := json.Unmarshal(line, &object); err != nil {
-			return nil, &FileError{File: keyRange.File.path(), Err: err}
-		}
-		objects = append(objects, object)
 	}
-	return objects, nil
+	return current, nil
 }

@@ -44,7 +44,7 @@ func TestStalledPruneSparesLaterBackups(t *testing.T) {
 			write := func(keys int) *Backup {
 				_, b, err := newTable(keys, 10).write(location, "")
 				require.NoError(t, err)
-				time.Sleep(2 * orphanGracePeriod)
+				time.Sleep(3 * day)
 				return b
 			}
 			write(10)
@@ -55,7 +55,7 @@ func TestStalledPruneSparesLaterBackups(t *testing.T) {
 			var keep Retention
 			require.NoError(t, keep.Set("1h"))
 			stall := sync.OnceFunc(func() { later = write(10) })
-			pruned, err := keep.Prune(t.Context(), stallingStore{location, atRemove, stall}, "c")
+			pruned, err := prune(t, stallingStore{location, atRemove, stall}, keep)
 			require.NoError(t, err)
 			require.Positive(t, pruned.Bytes)
 			for file := range later.Files() {
@@ -82,6 +82,9 @@ type latePublisher struct {
 }
 
 func (s latePublisher) Put(ctx context.Context, name string, data []byte) error {
+	if _, err := s.Get(ctx, name); err == nil && holdName.MatchString(name) {
+		return nil // a stalled process does not renew its hold
+	}
 	if manifestName.MatchString(name) {
 		s.stall()
 		defer s.published()
@@ -93,7 +96,7 @@ func TestManifestPublishedAfterPruningIsNotListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		location := newMemory()
 		backUpLater := func() {
-			time.Sleep(2 * orphanGracePeriod)
+			time.Sleep(3 * day)
 			mustWrite(t, newTable(1, 10), location, "9d")
 		}
 		requireListed := func(count int) {

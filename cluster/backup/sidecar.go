@@ -38,7 +38,7 @@ func (w *Writer) readSidecar(ctx context.Context, s *Sidecar) (content, base []b
 	if err != nil || s.Delta == nil {
 		return base, base, err
 	}
-	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderDictRaw(1, base))
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderDictRaw(1, base), zstd.WithDecodeAllCapLimit(true))
 	if err != nil {
 		return nil, nil, fmt.Errorf("create decompressor: %w", err)
 	}
@@ -56,16 +56,12 @@ func (w *Writer) readSidecarFile(ctx context.Context, file File, decoder *zstd.D
 	if err != nil {
 		return nil, &FileError{File: file.path(), Err: err}
 	}
-	content, err := decoder.DecodeAll(compressed, nil)
-	if err != nil {
-		return nil, &FileError{File: file.path(), Err: err}
-	}
-	return content, nil
+	return decompress(ctx, decoder, file, compressed)
 }
 
 // writeSidecar stores content, and reuses what it can of previous, which may be nil.
 func (w *Writer) writeSidecar(ctx context.Context, previous *Sidecar, content []byte) (*Sidecar, error) {
-	if previous != nil {
+	if previous != nil && w.areYounger(previous.files(), maxBaseAge) {
 		updated, err := w.tryUpdateSidecar(ctx, previous, content)
 		if updated != nil || err != nil {
 			return updated, err
@@ -100,6 +96,6 @@ func (w *Writer) tryUpdateSidecar(ctx context.Context, previous *Sidecar, conten
 }
 
 func (w *Writer) putSidecarFile(ctx context.Context, compressed []byte) (File, error) {
-	sealed := w.recipients.seal(appendBackupNumber(compressed, w.backup.Number))
+	sealed := w.recipients.seal(w.appendNonce(compressed))
 	return w.putFile(ctx, newFile(sealed), sealed)
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
 )
 
@@ -52,7 +53,7 @@ func Verify(ctx context.Context, s store.Store, backups []*Backup, identities Id
 		}
 		ranges := reader.RangesOfBucket("")
 		err = ForEachParallel(ctx, concurrency, ranges, func(keyRange *Range) error {
-			if _, err := reader.ReadRange(ctx, keyRange); err != nil {
+			if err := reader.ForEachBatch(ctx, keyRange, func([]api.Object) error { return nil }); err != nil {
 				return reportFileError(err) // its files stay unchecked, because several may be damaged
 			}
 			mu.Lock()

@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
@@ -27,11 +30,15 @@ const (
 
 	// maxRangeFactor bounds the ranges that are long by chance. A range of that many times the average
 	// size ends regardless of its last key.
-	maxRangeFactor = 16
+	maxRangeFactor = 8
 
-	// orphanGracePeriod is how much older than the newest manifest an unreferenced file must be to be
-	// removed. A younger one may belong to a backup that is still running.
-	orphanGracePeriod = 24 * time.Hour
+	// maxReuseAge is the age beyond which no backup refers to an existing file. The deleted values in that
+	// file then leave the location together with the older backups.
+	maxReuseAge = 30 * 24 * time.Hour
+
+	// maxBaseAge replaces it for a backup that reads all keys, so that the next ones can be incremental for
+	// a while.
+	maxBaseAge = maxReuseAge / 2
 )
 
 // Writer writes one backup, and reuses the unchanged files of the previous one. Its methods must be
@@ -42,7 +49,10 @@ type Writer struct {
 	WrittenFiles atomic.Int64 // new files in the store
 	WrittenBytes atomic.Int64 // size of those files
 
+	location   *Location
 	store      store.Store
+	nonce      uint64    // makes the names of its files unique
+	keepUntil  time.Time // zero unless KeepUntil was called
 	codec      codec
 	recipients Recipients
 	rangeBits  int    // the constant of that name, except in tests
@@ -51,21 +61,22 @@ type Writer struct {
 	digests   *Digests   // nil unless SetDigests was called
 	increment *increment // nil unless Inherit has succeeded
 
-	previous       *Backup               // the newest intact backup, or nil
+	previous       *Backup               // the backup that this one builds on, or nil
 	previousRanges map[string]*Range     // reusable ranges of the previous backup, by Range.Bounds
-	previousEnded  time.Time             // completion time of the newest manifest
 	storedFiles    map[string]store.File // data files in the store, by path
 
 	// The range that is being filled.
 	lines       lineSet
 	entries     map[string]indexEntry // of the lines whose sectors are known
 	size        int                   // total length of lines
-	firstBucket string                // bucket of its first key
+	firstBucket string                // lowest name among the buckets of its keys
+	lastBucket  string                // highest name
 	bucket      string                // current bucket
 	startHash   uint64                // hash of the last key of the previous range
 
 	// The ranges that have ended. Each belongs to its goroutine in uploads until that returns.
 	ranges     []*Range
+	memory     *budget.Pool
 	uploads    *errgroup.Group
 	uploadsCtx context.Context // ends with the first error of uploads as its cause
 }
@@ -78,10 +89,13 @@ var ErrNeedsRecipients = errors.New("the last backup in this location is encrypt
 // that may have been encrypted.
 var ErrEncryptionUnknown = errors.New("the newest manifest in this location is damaged, and its backup may be encrypted, while this one would not be")
 
-// NewWriter starts a backup of a cluster that follows those in catalog, which must be the current
-// catalog of the store. It fails if a manifest is unreadable.
-func NewWriter(ctx context.Context, s store.Store, cluster string, catalog Catalog, recipients Recipients) (*Writer, error) {
-	if err := catalog.CheckReadable(); err != nil {
+// NewWriter starts a backup. Claim must have succeeded. It fails if a manifest is unreadable. Unless the
+// writer completes the backup, call its Abort method and then Discard.
+func (l *Location) NewWriter(ctx context.Context, recipients Recipients) (*Writer, error) {
+	if err := l.refreshReadable(ctx); err != nil {
+		return nil, err
+	}
+	if err := l.loadFindings(ctx); err != nil {
 		return nil, err
 	}
 	codec, err := newCodec(nil)
@@ -89,14 +103,19 @@ func NewWriter(ctx context.Context, s store.Store, cluster string, catalog Catal
 		return nil, err
 	}
 	w := &Writer{
-		store:      s,
+		location:   l,
+		store:      l.store,
+		nonce:      rand.Uint64(),
 		codec:      codec,
 		recipients: recipients,
 		rangeBits:  rangeBits,
+		memory:     budget.NewPool(rangeMemory),
 		backup: Backup{
 			Format:    manifestFormat,
-			Cluster:   cluster,
-			Number:    1,
+			Cluster:   l.lineage.Cluster,
+			Epoch:     l.lineage.Epoch,
+			Mark:      l.claimed,
+			Number:    l.inventory.lastNumber() + 1,
 			Began:     time.Now().UTC(),
 			Buckets:   map[string]api.Bucket{},
 			Encrypted: recipients.Encrypts(),
@@ -108,66 +127,61 @@ func NewWriter(ctx context.Context, s store.Store, cluster string, catalog Catal
 	w.uploads, w.uploadsCtx = errgroup.WithContext(context.Background())
 	w.uploads.SetLimit(concurrency)
 
-	if err := w.listStoredFiles(ctx); err != nil {
+	w.storedFiles, err = listDataFiles(ctx, l.store)
+	if err != nil {
 		return nil, err
 	}
+	catalog := l.inventory.catalog
 	if len(catalog) == 0 {
 		return w, nil
 	}
-	if err := w.continueFrom(catalog); err != nil {
+	if err := w.continueFrom(ctx, catalog); err != nil {
 		return nil, err
 	}
 	return w, nil
 }
 
 // continueFrom makes this backup the successor of those in a catalog, which must not be empty.
-func (w *Writer) continueFrom(catalog Catalog) error {
+func (w *Writer) continueFrom(ctx context.Context, catalog Catalog) error {
 	if !w.recipients.Encrypts() {
 		if err := w.checkUnencrypted(catalog); err != nil {
 			return err
 		}
 	}
 	newest := catalog[len(catalog)-1]
-	w.backup.Number = max(newest.Number, newest.fence.number) + 1
-	w.previousEnded = newest.Ended
-
-	previous := catalog.LastIntact()
-	if previous == nil || newest.isLate() { // a stalled Prune may yet remove the files of a late backup
+	last := catalog.LastIntact()
+	// A stalled Prune may yet remove the files of a late backup.
+	if last == nil || newest.isLate() || !last.BelongsTo(w.location.lineage) {
 		return nil
+	}
+	previous, err := readManifest(ctx, w.store, last.path())
+	if err != nil {
+		return err
 	}
 	w.previous = previous
 	for i := range previous.Ranges {
 		r := &previous.Ranges[i]
-		if r.Bounds != "" && w.hasFiles(r.files()) { // an operator may have removed damaged files
+		if r.Bounds != "" && w.hasFiles(r.files()) && w.areYounger(r.files(), maxBaseAge) {
 			w.previousRanges[r.Bounds] = r
 		}
 	}
 	return nil
 }
 
+// Previous returns the backup that this one builds on, or nil.
+func (w *Writer) Previous() *Backup { return w.previous }
+
+// KeepUntil protects the backup like Location.Keep. Call it before Close.
+func (w *Writer) KeepUntil(until time.Time) { w.keepUntil = until }
+
 // MarkMayMissWrites records that the keys are read from too few replicas. Call it before Close.
 func (w *Writer) MarkMayMissWrites() { w.backup.MayMissWrites = true }
 
-// MarkConsistent records that writes were paused while the keys were read. Call it before Close.
+// MarkConsistent sets Backup.Consistent. Call it before Close.
 func (w *Writer) MarkConsistent() { w.backup.Consistent = true }
 
 // MarkMaySplitTransactions records that transactions may have run meanwhile. Call it before Close.
 func (w *Writer) MarkMaySplitTransactions() { w.backup.MaySplitTransactions = true }
-
-// listStoredFiles sets w.storedFiles.
-func (w *Writer) listStoredFiles(ctx context.Context) error {
-	files, err := w.store.List(ctx, dataDir)
-	if err != nil {
-		return err
-	}
-	w.storedFiles = map[string]store.File{}
-	for _, file := range files {
-		if dataName.MatchString(file.Name) {
-			w.storedFiles[file.Name] = file
-		}
-	}
-	return nil
-}
 
 // checkUnencrypted fails unless the newest backup of a non-empty catalog is known to be
 // unencrypted.
@@ -193,14 +207,23 @@ func (w *Writer) checkUnencrypted(catalog Catalog) error {
 	return nil
 }
 
-// hasFiles reports whether all files are in the store, with their expected sizes.
+// hasFiles reports whether all files are in the store, with their expected sizes and no known damage.
 func (w *Writer) hasFiles(files []File) bool {
 	for _, file := range files {
-		if stored, ok := w.storedFiles[file.path()]; !ok || stored.Size != file.Size {
+		if w.storedFiles[file.path()].Size != file.Size || w.location.findings.Files[file.path()] {
 			return false
 		}
 	}
 	return true
+}
+
+// areYounger reports whether all files are younger than limit. The age of a file from the distant future is
+// unknown, so that does not count as young.
+func (w *Writer) areYounger(files []File, limit time.Duration) bool {
+	now := w.location.now()
+	return !slices.ContainsFunc(files, func(file File) bool {
+		return now.Sub(w.storedFiles[file.path()].Modified).Abs() >= limit
+	})
 }
 
 // AddUsers adds the users of the cluster. It may be called once, before Close.
@@ -217,7 +240,7 @@ func (w *Writer) AddUsers(ctx context.Context, users []api.User) error {
 	return nil
 }
 
-// BeginBucket starts the next bucket. Buckets must be added in the order of their names.
+// BeginBucket starts the next bucket. Backups share the most files if they add buckets in the same order.
 func (w *Writer) BeginBucket(name string, settings api.Bucket) {
 	w.bucket = name
 	w.backup.Buckets[name] = settings
@@ -250,7 +273,10 @@ func (w *Writer) encodeAndCount(key string, versions []api.Value) (line []byte) 
 func (w *Writer) addLine(ctx context.Context, line []byte) error {
 	if len(w.lines) == 0 {
 		w.firstBucket = w.bucket
+		w.lastBucket = w.bucket
 	}
+	w.firstBucket = min(w.firstBucket, w.bucket)
+	w.lastBucket = max(w.lastBucket, w.bucket)
 	lineKey := lineKeyPrefix(line)
 	w.lines[lineKey] = line
 	w.size += len(line)
@@ -272,10 +298,13 @@ func (w *Writer) endAndUploadRange(ctx context.Context, endHash uint64) error {
 	if err := context.Cause(w.uploadsCtx); err != nil {
 		return err
 	}
+	if w.size > maxFileText {
+		return errors.New("a key has too many large siblings to be restored: resolve them, or exclude its bucket")
+	}
 	r := &Range{
 		Bounds:      fmt.Sprintf("%016x-%016x", w.startHash, endHash),
 		FirstBucket: w.firstBucket,
-		LastBucket:  w.bucket,
+		LastBucket:  w.lastBucket,
 		Keys:        int64(len(w.lines)),
 		Bytes:       int64(w.size),
 	}
@@ -285,7 +314,20 @@ func (w *Writer) endAndUploadRange(ctx context.Context, endHash uint64) error {
 	lines := w.lines
 	entries := w.entries
 	w.ranges = append(w.ranges, r)
+
+	memory := w.memory.NewReservation(nil)
+	ctx = budget.WithReservation(ctx, memory) // for reading the previous version of the range
+	reserved := make(chan struct{})
+	uploaded := make(chan struct{})
 	w.uploads.Go(func() error {
+		defer close(uploaded)
+		defer memory.Release()
+		// Reserving before Go would deadlock: that waits for other uploads, which may need more memory.
+		err := memory.Add(ctx, textCopies*r.Bytes+lineOverhead*r.Keys)
+		close(reserved)
+		if err != nil {
+			return err
+		}
 		if err := context.Cause(w.uploadsCtx); err != nil {
 			return err // another upload failed while this one waited for its turn
 		}
@@ -298,6 +340,10 @@ func (w *Writer) endAndUploadRange(ctx context.Context, endHash uint64) error {
 		}
 		return w.writeIndex(ctx, r, encodeIndex(text, entries))
 	})
+	<-reserved
+	if w.size > rangeMemory/2 {
+		<-uploaded // the next key may be just as large
+	}
 
 	w.lines = lineSet{}
 	w.entries = map[string]indexEntry{}
@@ -327,7 +373,7 @@ func (w *Writer) writeRange(ctx context.Context, r *Range, lines lineSet, text [
 	}
 
 	var err error
-	r.File, err = w.encryptAndPutFile(ctx, w.codec.EncodeAll(text, nil))
+	r.File, err = w.encryptAndPutFile(ctx, w.codec.compress(text))
 	return err
 }
 
@@ -358,7 +404,7 @@ func (w *Writer) tryWriteDelta(ctx context.Context, r, previous *Range, lines li
 		r.ChangeBytes = previous.ChangeBytes
 		return true, nil
 	}
-	compressed := w.codec.EncodeAll(delta.sortedBytes(), nil)
+	compressed := w.codec.compress(delta.sortedBytes())
 	changeBytes := previous.ChangeBytes + int64(len(compressed))
 	if changeBytes > previous.File.Size {
 		return false, nil
@@ -376,7 +422,7 @@ func (w *Writer) tryWriteDelta(ctx context.Context, r, previous *Range, lines li
 
 // encryptAndPutFile encrypts compressed data if there are recipients, and stores it.
 func (w *Writer) encryptAndPutFile(ctx context.Context, content []byte) (File, error) {
-	content = appendBackupNumber(content, w.backup.Number)
+	content = w.appendNonce(content)
 	if w.recipients.Encrypts() {
 		var err error
 		content, err = w.recipients.encrypt(content)
@@ -389,27 +435,20 @@ func (w *Writer) encryptAndPutFile(ctx context.Context, content []byte) (File, e
 	return w.putFile(ctx, file, content)
 }
 
-// putFile stores a data file. It reuses an identical file that an interrupted run has left recently,
-// unless Prune could remove that soon. Encrypted files are never identical, because encryption is
-// randomized.
+// putFile stores a data file.
 func (w *Writer) putFile(ctx context.Context, file File, content []byte) (File, error) {
-	stored, exists := w.storedFiles[file.path()]
-	if exists && stored.Size == file.Size && time.Since(stored.Modified) < orphanGracePeriod/2 {
-		return file, nil
-	}
-
 	w.WrittenFiles.Add(1)
 	w.WrittenBytes.Add(file.Size)
-	return file, w.store.Put(ctx, file.path(), content)
+	return file, w.location.putUnpublished(ctx, file.path(), content)
 }
 
-// appendBackupNumber appends a frame that zstd decoders skip (RFC 8878, section 3.1.2). It keeps a later
-// backup from writing a file under the name of one that a stalled Prune is about to remove.
-func appendBackupNumber(compressed []byte, number int64) []byte {
+// appendNonce appends a frame that zstd decoders skip (RFC 8878, section 3.1.2). It keeps a backup from
+// writing a file under the name of one that a stalled Prune or a failed run is about to remove.
+func (w *Writer) appendNonce(compressed []byte) []byte {
 	const skippableFrameMagic = 0x184D2A50
 	compressed = binary.LittleEndian.AppendUint32(compressed, skippableFrameMagic)
-	compressed = binary.LittleEndian.AppendUint32(compressed, 8) // the size of the number
-	return binary.LittleEndian.AppendUint64(compressed, uint64(number))
+	compressed = binary.LittleEndian.AppendUint32(compressed, 8) // the size of the nonce
+	return binary.LittleEndian.AppendUint64(compressed, w.nonce)
 }
 
 // Close completes the backup: it waits for all uploads, and then writes the manifest.
@@ -437,19 +476,19 @@ func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 		b.Ranges = append(b.Ranges, *r)
 	}
 
-	// A concurrent Prune may have removed a file that this backup reuses.
-	if err := checkFilesExist(ctx, w.store, b); err != nil {
+	if err := w.checkPublishable(ctx); err != nil {
 		return nil, err
 	}
-
-	// Users select backups by their times, so no two may end in the same second. If the wait would be
-	// longer than that, the clock of the previous run was ahead, and there is no collision.
-	if wait := time.Until(w.previousEnded); wait >= 0 && wait < time.Second {
-		if err := pacing.Sleep(ctx, wait+time.Millisecond); err != nil {
+	reservation, err := w.chooseEndTime(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = reservation.Release(ctx) }() // otherwise it expires
+	if !w.keepUntil.IsZero() {
+		if err := w.location.putUnpublished(ctx, keepHoldPath(b.Ended, w.keepUntil), holdContent); err != nil {
 			return nil, err
 		}
 	}
-	b.Ended = time.Now().UTC().Add(time.Second - time.Nanosecond).Truncate(time.Second) // rounded up
 
 	manifest, err := encodeManifest(b)
 	if err != nil {
@@ -460,17 +499,54 @@ func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 	return b, w.publish(ctx, manifest)
 }
 
-// publish stores the manifest. It checks the files once more, because this process may have stalled.
+// checkPublishable fails if the cluster has lost the location, or a file of this backup may have been pruned.
+func (w *Writer) checkPublishable(ctx context.Context) error {
+	if err := w.location.checkStillOwner(ctx); err != nil {
+		return err
+	}
+	if err := checkFilesExist(ctx, w.store, &w.backup); err != nil {
+		return err
+	}
+	return w.location.lease.check(ctx)
+}
+
+// chooseEndTime sets Ended. Users select backups by that time, so it waits for a second in which no other
+// has ended.
+func (w *Writer) chooseEndTime(ctx context.Context) (*Lease, error) {
+	const maxJitter = 200 * time.Millisecond // separates two writers that have both yielded
+	for {
+		w.backup.Ended = time.Now().UTC().Add(time.Second - time.Nanosecond).Truncate(time.Second) // rounded up
+		reservation, err := w.location.reserveEndTime(ctx, w.backup.Ended)
+		if reservation != nil || err != nil {
+			return reservation, err
+		}
+		if err := pacing.Sleep(ctx, max(0, time.Until(w.backup.Ended))+time.Millisecond+rand.N(maxJitter)); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// publish stores the manifest. It repeats the checks afterward, because this process may have stalled.
 func (w *Writer) publish(ctx context.Context, manifest []byte) error {
+	// Even a failed request may store the manifest, so from now on only Prune may remove its files.
+	l := w.location
+	hadLeftovers := l.hasLeftovers
+	l.hasLeftovers = true
+	l.unpublished = nil
+
 	path := w.backup.path()
 	if err := w.store.Put(ctx, path, manifest); err != nil {
 		return err
 	}
-	err := checkFilesExist(ctx, w.store, &w.backup)
-	if errors.Is(err, errFileRemoved) {
-		return errors.Join(err, w.store.Remove(ctx, path))
+	err := w.checkPublishable(ctx)
+	if err == nil {
+		err = w.store.Put(ctx, markerPath(path), markerContent)
 	}
-	return err
+	if err != nil {
+		return errors.Join(err, removeManifest(ctx, w.store, path))
+	}
+	l.hasLeftovers = hadLeftovers
+	return nil
 }
 
 // Abort waits for the uploads in progress, without writing a manifest. It is harmless after Close,

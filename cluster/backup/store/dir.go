@@ -20,7 +20,7 @@ type Dir string
 
 const (
 	tempPrefix   = ".rondo-part-" // starts the name of a file that is being written
-	staleTempAge = 24 * time.Hour // after this time, the writer of such a file is presumed dead
+	staleTempAge = time.Hour      // after this time, the writer of such a file is presumed dead
 )
 
 func (d Dir) path(name string) string {
@@ -32,16 +32,23 @@ func (d Dir) Put(_ context.Context, name string, data []byte) error {
 	path := d.path(name)
 	subdir := filepath.Dir(path)
 	// Create nothing above d: a missing parent may be the mount point of a disk that is not mounted.
-	for _, dir := range []string{string(d), subdir} {
-		if err := ensureDir(dir); err != nil {
-			return err
-		}
+	if _, err := ensureDir(string(d)); err != nil {
+		return err
+	}
+	isNew, err := ensureDir(subdir)
+	if err != nil {
+		return err
+	}
+	if isNew {
+		inheritOwner(subdir, string(d))
+		inheritOwner(subdir, d.path("backups")) // d itself may belong to root, and be writable by a group
 	}
 
 	temp, err := os.CreateTemp(subdir, tempPrefix+"*") // with mode 0600
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+	inheritOwner(temp.Name(), subdir)
 	if err := writeSyncAndRename(temp, data, path); err != nil {
 		return fmt.Errorf("write %s: %w", name, errors.Join(err, os.Remove(temp.Name())))
 	}
@@ -75,7 +82,10 @@ func (d Dir) List(_ context.Context, dir string) ([]File, error) {
 	var files []File
 	for _, entry := range entries {
 		name := dir + "/" + entry.Name()
-		info, err := entry.Info()
+		info, err := os.Stat(d.path(name)) // follows a symbolic link, as Get does
+		if err != nil {
+			info, err = entry.Info() // Get reports what is wrong with the link
+		}
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			// It was removed after ReadDir.

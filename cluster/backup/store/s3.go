@@ -56,7 +56,7 @@ func openS3(bucket, path string, env func(string) (string, bool)) (Store, error)
 		return nil, err
 	}
 	region := cmp.Or(variable("AWS_REGION"), variable("AWS_DEFAULT_REGION"))
-	return newS3(endpoint, region, bucket, path, transport)
+	return NewS3(endpoint, region, bucket, path, transport)
 }
 
 // parseEndpoint reads the address of an S3 server. The scheme defaults to https.
@@ -100,7 +100,9 @@ func newTransport(caBundle string) (*http.Transport, error) {
 	return transport, nil
 }
 
-func newS3(endpoint *url.URL, region, bucket, path string, transport http.RoundTripper) (Store, error) {
+// NewS3 returns the store below a path in a bucket, which it reaches through transport. It takes only the
+// credentials from the environment.
+func NewS3(endpoint *url.URL, region, bucket, path string, transport http.RoundTripper) (Store, error) {
 	if err := s3utils.CheckValidBucketName(bucket); err != nil {
 		return nil, fmt.Errorf("s3://%s: %w", bucket, err)
 	}
@@ -150,7 +152,7 @@ func (s *s3Store) Put(ctx context.Context, name string, data []byte) error {
 }
 
 // Get reads an object, and resumes an interrupted download where it stopped. That cannot mix two
-// versions of an object, because a backup never writes different bytes under one name.
+// versions of an object unnoticed, because the few files that are overwritten are checked when read.
 func (s *s3Store) Get(ctx context.Context, name string) ([]byte, error) {
 	var received bytes.Buffer
 	furthest := 0

@@ -120,9 +120,11 @@ func TestUnreliableProxy(t *testing.T) {
 		ctx := t.Context()
 		for round := range 4 {
 			fault.Store(int64(round))
-			catalog, err := backup.ReadCatalog(ctx, s)
+			lineage := func(context.Context) (*api.Lineage, error) { return &api.Lineage{Cluster: "c"}, nil }
+			location, err := backup.OpenLocation(ctx, s, backup.LocationOptions{Lineage: lineage})
 			must(t, err)
-			w, err := backup.NewWriter(ctx, s, "c", catalog, backup.Recipients{})
+			must(t, location.Claim(ctx))
+			w, err := location.NewWriter(ctx, backup.Recipients{})
 			must(t, err)
 			w.BeginBucket("b", api.DefaultBucket)
 			want := map[string]string{}
@@ -133,6 +135,7 @@ func TestUnreliableProxy(t *testing.T) {
 			}
 			_, err = w.Close(ctx)
 			must(t, err)
+			must(t, location.Close(ctx))
 
 			// The fault moves through all requests of a restore.
 			for offset := range 10 {
@@ -147,7 +150,11 @@ func TestUnreliableProxy(t *testing.T) {
 				must(t, err)
 				got := map[string]string{}
 				for _, part := range r.RangesOfBucket("") {
-					objects, err := r.ReadRange(ctx, part)
+					var objects []api.Object
+					err := r.ForEachBatch(ctx, part, func(batch []api.Object) error {
+						objects = append(objects, batch...)
+						return nil
+					})
 					must(t, err)
 					for _, o := range objects {
 						got[string(o.Key)] = string(o.Values[0].Data)

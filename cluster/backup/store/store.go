@@ -91,13 +91,13 @@ func writeSyncAndRename(temp *os.File, data []byte, path string) error {
 }
 
 // ensureDir durably creates a directory unless it exists. Its parent must exist.
-func ensureDir(path string) error {
-	err := os.Mkdir(path, 0o700)
+func ensureDir(path string) (isNew bool, err error) {
+	err = os.Mkdir(path, 0o700)
 	if errors.Is(err, fs.ErrExist) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return fmt.Errorf("create directory: %w", err)
+		return false, fmt.Errorf("create directory: %w", err)
 	}
-	return syncDir(filepath.Dir(path))
+	return true, syncDir(filepath.Dir(path))
 }

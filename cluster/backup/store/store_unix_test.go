@@ -3,6 +3,7 @@
 package store_test
 
 import (
+	"os"
 	"syscall"
 	"testing"
 
@@ -23,4 +24,30 @@ func TestTooManyOpenFiles(t *testing.T) {
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
 	require.ErrorIs(t, err, syscall.EMFILE)
 	assert.NotErrorIs(t, err, store.ErrUnreadable)
+}
+
+func TestRootDoesNotLockOutTheOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED: only root can create files for another user")
+	}
+	const nodes = 65532
+	dir := t.TempDir()
+	require.NoError(t, os.Mkdir(dir+"/backups", 0o700))
+	require.NoError(t, os.Chown(dir+"/backups", nodes, nodes))
+	require.NoError(t, store.Dir(dir).Put(t.Context(), "holds/file", []byte("x")))
+	for _, name := range []string{"/holds", "/holds/file"} {
+		info, err := os.Stat(dir + name)
+		require.NoError(t, err)
+		require.EqualValues(t, nodes, info.Sys().(*syscall.Stat_t).Uid, name)
+	}
+}
+
+func TestListFollowsSymbolicLinks(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, store.Dir(dir).Put(t.Context(), "data/file", []byte("x")))
+	require.NoError(t, os.Symlink("file", dir+"/data/link"))
+	files, err := store.Dir(dir).List(t.Context(), "data")
+	require.NoError(t, err)
+	require.Len(t, files, 2)
+	require.EqualValues(t, 1, files[1].Size)
 }
