@@ -1,11 +1,13 @@
-// Package pause suspends the writes of the whole cluster for a consistent backup.
+// Package pause suspends the writes to all linearizable buckets for a consistent backup. Other buckets
+// have no transactions, and stay writable.
 //
 // A pause is a lease in the memory of every node, which its holder must keep renewing. It is not part
 // of the agreed settings, so it ends without a majority, and never affects the read-only mode that an
 // operator has set.
 //
 // A node renews a lease only if it has held it without a gap. A successful [Service.Renew] therefore
-// proves that no node has admitted a write since [Service.Begin] returned, however fast the clocks run.
+// proves that no node has admitted such a write since [Service.Begin] returned, however fast the clocks
+// run.
 package pause
 
 import (
@@ -26,7 +28,7 @@ import (
 )
 
 // Reason is what clients are told when a pause refuses their write.
-const Reason = "writes are paused for a consistent backup: try again when it has finished"
+const Reason = "writes to linearizable buckets are paused for a consistent backup: try again when it has read them"
 
 // callTimeout leaves the holder time to repeat a renewal before the lease expires.
 const callTimeout = 3 * time.Second
@@ -71,7 +73,7 @@ func New(mux *rpc.Mux, nodes func() []rpc.Node) *Service {
 	return s
 }
 
-// IsPaused reports whether this node must refuse writes.
+// IsPaused reports whether this node must refuse writes to linearizable buckets.
 func (s *Service) IsPaused() bool { return s.paused.Load() }
 
 // Begin pauses writes for api.WritePauseLease, and returns the ID of the pause. It fails unless every

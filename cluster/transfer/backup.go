@@ -6,13 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -35,12 +34,21 @@ type BackupOptions struct {
 	Level      string            // consistency level of the reads; "" means CompleteLevel
 	Salvage    bool              // read linearizable buckets without a quorum
 
-	// Consistent pauses all writes while the keys are read. It needs an admin, and excludes MayMissWrites.
+	// Consistent pauses writes to linearizable buckets while their keys are read. It needs an admin, and
+	// excludes MayMissWrites.
 	Consistent bool
+	MaxPause   time.Duration // of those writes; 0 means api.DefaultMaxPause
 
-	// CheckOtherCluster returns an error unless this backup may follow the newest one in the location,
-	// which is from another cluster. If it is nil, such a location is refused.
-	CheckOtherCluster func(newest *backup.Backup) error
+	KeepUntil time.Time // unless zero, protects the backup from retention and deletion
+	Force     bool      // take the location over from another cluster, and give up its lost backups
+
+	// MayPrune, unless nil, is called before the location is changed. If it returns false, nothing that
+	// earlier runs have written is removed, whatever Keep says.
+	MayPrune func(ctx context.Context) (bool, error)
+
+	// CheckLocation, unless nil, is called once the location is known to be writable. Its error fails the
+	// backup.
+	CheckLocation func(ctx context.Context) error
 }
 
 // MayMissWrites reports whether the backup may lack writes that were acknowledged before it began.
@@ -81,10 +89,11 @@ func (o *BackupOptions) listKeysQuery(bucket api.Bucket) url.Values {
 
 // BackupProgress counts what a backup has read and written.
 type BackupProgress struct {
-	Keys         int64
-	Bytes        int64 // uncompressed size of those keys
-	WrittenFiles int64 // files that the location did not have
-	WrittenBytes int64 // their size
+	Keys          int64
+	Bytes         int64 // uncompressed size of those keys
+	WrittenFiles  int64 // files that the location did not have
+	WrittenBytes  int64 // their size
+	VerifiedBytes int64 // size of the older files that were checked
 }
 
 // BackupResult is the result of a backup.
@@ -95,41 +104,47 @@ type BackupResult struct {
 
 // Backup writes one backup of all buckets.
 type Backup struct {
-	engine   Engine
-	location store.Store
-	options  BackupOptions
+	engine  Engine
+	store   store.Store
+	options BackupOptions
 
-	readsAllKeys bool // set after errInheritedOutdated
+	fullReason   string // why the backup has started over; see startOver
+	skipsPruning bool   // see BackupOptions.MayPrune
+
+	location *backup.Location
+	verified atomic.Pointer[atomic.Int64] // its VerifiedBytes, for Progress
+	pruned   backup.PruneResult           // the total so far
 
 	// These are set by openWriter.
-	clusterID string
-	previous  *backup.Backup // the newest intact backup in the location, or nil
-	writer    *backup.Writer
-	counters  atomic.Pointer[backup.Writer] // writer, for Progress
+	previous *backup.Backup // the backup that this one builds on, or nil
+	writer   *backup.Writer
+	counters atomic.Pointer[backup.Writer] // writer, for Progress
 }
 
-// NewBackup prepares a backup. Only one may run at a time in a location.
+// NewBackup prepares a backup.
 func (e Engine) NewBackup(location store.Store, options BackupOptions) *Backup {
 	options.Level = cmp.Or(options.Level, CompleteLevel)
-	return &Backup{engine: e, location: location, options: options}
+	options.MaxPause = cmp.Or(options.MaxPause, api.DefaultMaxPause)
+	return &Backup{engine: e, store: location, options: options}
 }
 
 // Progress returns the counts so far.
 func (b *Backup) Progress() BackupProgress {
-	writer := b.counters.Load()
-	if writer == nil {
-		return BackupProgress{}
+	var progress BackupProgress
+	if verified := b.verified.Load(); verified != nil {
+		progress.VerifiedBytes = verified.Load()
 	}
-	return BackupProgress{
-		Keys:         writer.Keys.Load(),
-		Bytes:        writer.Bytes.Load(),
-		WrittenFiles: writer.WrittenFiles.Load(),
-		WrittenBytes: writer.WrittenBytes.Load(),
+	if writer := b.counters.Load(); writer != nil {
+		progress.Keys = writer.Keys.Load()
+		progress.Bytes = writer.Bytes.Load()
+		progress.WrittenFiles = writer.WrittenFiles.Load()
+		progress.WrittenBytes = writer.WrittenBytes.Load()
 	}
+	return progress
 }
 
-// Run writes the backup, records it in the cluster, and applies the retention rules. If only the last
-// step fails, it returns the backup together with the error.
+// Run claims, scrubs and prunes the location, writes the backup, records it in the cluster, and
+// prunes again. If only the last step fails, it returns the backup together with the error.
 func (b *Backup) Run(ctx context.Context) (BackupResult, error) {
 	e := b.engine
 	if b.options.Keep != nil && b.options.MayMissWrites() {
@@ -143,67 +158,154 @@ func (b *Backup) Run(ctx context.Context) (BackupResult, error) {
 		e.warnf("%s backs up linearizable buckets without a quorum: acknowledged writes may be missing, and writes that never took effect may be included", e.Terms.Salvage)
 	}
 
-	completed, err := b.writeBackup(ctx)
-	if errors.Is(err, errInheritedOutdated) {
-		b.readsAllKeys = true
-		completed, err = b.writeBackup(ctx)
+	var completed *backup.Backup
+	err := b.openLocation(ctx)
+	if err == nil {
+		defer e.closeLocation(ctx, b.location)
+		completed, err = b.prepareAndWrite(ctx)
 	}
 	if err != nil && ctx.Err() != nil {
-		return BackupResult{}, b.errorWithAdvice(ErrInterrupted)
+		err = b.errorWithAdvice(ErrInterrupted)
+	}
+	if err == nil {
+		err = b.finish(ctx, completed)
+	}
+	return BackupResult{Backup: completed, Pruned: b.pruned}, err
+}
+
+func (b *Backup) openLocation(ctx context.Context) (err error) {
+	b.location, err = b.engine.openLocation(ctx, b.store, b.options.Force)
+	if isForbidden(err) {
+		return withAdvice(err, "back up as a user who can read all buckets: "+b.engine.Terms.AddBackupUser)
+	}
+	if errors.As(err, new(*client.Error)) {
+		return err
 	}
 	if err != nil {
-		return BackupResult{}, err
+		return b.errorWithAdvice(err)
 	}
-	result := BackupResult{Backup: completed}
+	b.verified.Store(&b.location.VerifiedBytes)
+	return nil
+}
+
+func (b *Backup) prepareAndWrite(ctx context.Context) (*backup.Backup, error) {
+	if b.options.MayPrune != nil {
+		mayPrune, err := b.options.MayPrune(ctx)
+		if err != nil {
+			return nil, b.errorWithAdvice(err)
+		}
+		b.skipsPruning = !mayPrune
+	}
+	if err := b.prepareLocation(ctx); err != nil {
+		return nil, b.errorWithAdvice(err)
+	}
+	if b.options.CheckLocation != nil {
+		if err := b.options.CheckLocation(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	completed, err := b.writeOrDiscard(ctx)
+	if errors.Is(err, errInheritedOutdated) {
+		completed, err = b.writeOrDiscard(ctx)
+	}
+	return completed, err
+}
+
+// prepareLocation claims, scrubs and prunes the location, in that order so that retention knows which backups
+// are damaged. If the first steps fail, it prunes and repeats them, because the location may be full.
+func (b *Backup) prepareLocation(ctx context.Context) error {
+	if b.options.Force {
+		if err := b.location.ForgetLost(ctx); err != nil {
+			return err
+		}
+	}
+	firstErr := b.claimAndScrub(ctx)
+	pruneErr := b.prune(ctx)
+	if firstErr != nil {
+		if err := b.claimAndScrub(ctx); err != nil {
+			return err
+		}
+	}
+	if pruneErr != nil && ctx.Err() == nil {
+		b.engine.warnf("cannot prune the location: %v", pruneErr)
+	}
+	return nil
+}
+
+// claimAndScrub claims the location, verifies a share of its files, and warns about damage.
+func (b *Backup) claimAndScrub(ctx context.Context) error {
+	if err := b.location.Claim(ctx); err != nil {
+		return err
+	}
+	const maxNamedFiles = 3
+	e := b.engine
+	found, err := b.location.Scrub(ctx)
+	for _, fileErr := range found.Manifests {
+		e.warnf("skipping a backup: %v", fileErr)
+	}
+	for _, fileErr := range found.NewlyDamaged[:min(len(found.NewlyDamaged), maxNamedFiles)] {
+		e.warnf("the file %v; this backup does not reuse it", fileErr)
+	}
+	if count := len(found.Lost); count > 0 {
+		e.warnf("the location has lost %s, most recently %s: put the manifests back, or accept the loss with %s", humanize.Plural(count, "backup"), found.Lost[count-1], e.Terms.ForceBackup)
+	}
+	if count := len(found.Backups); count > 0 {
+		e.warnf("the location has %s, most recently %s: see %s, and remove each with %s", humanize.Plural(count, "damaged backup"), found.Backups[count-1], e.Terms.ListBackups, e.Terms.DeleteBackup)
+	}
+	return err
+}
+
+// writeOrDiscard makes one attempt at the backup, and removes its files if that fails.
+func (b *Backup) writeOrDiscard(ctx context.Context) (*backup.Backup, error) {
+	completed, err := b.writeBackup(ctx)
+	if err == nil {
+		return completed, nil
+	}
+	if discardErr := b.location.Discard(ctx); discardErr != nil {
+		b.engine.warnf("some files of this attempt remain until a later backup removes them: %v", discardErr)
+	}
+	return nil, err
+}
+
+// finish records a completed backup in the cluster, and applies the retention rules.
+func (b *Backup) finish(ctx context.Context, completed *backup.Backup) error {
+	e := b.engine
 	if b.options.MayMissWrites() {
 		// The alert about old backups must keep firing until there is a complete one.
 		e.notef("%q does not count this backup, because it may miss writes", e.Terms.Status)
-		return result, nil
+		return nil
 	}
 	if _, err := admin.RecordBackupTime(ctx, e.Client, &completed.Ended); err != nil {
 		e.notef("the backup is complete, but could not be recorded for %q: %v", e.Terms.Status, err)
 	}
-	if b.options.Keep != nil {
-		result.Pruned, err = b.prune(ctx)
+	if b.options.Keep == nil {
+		return nil
 	}
-	return result, err
+	if err := b.prune(ctx); err != nil {
+		err = fmt.Errorf("the backup is complete, but old ones could not be removed: %w", err)
+		if errors.Is(err, store.ErrUnreadable) {
+			return withAdvice(err, unreadableAdvice)
+		}
+		return err
+	}
+	e.warnOfRemainingFiles(b.pruned)
+	return nil
 }
 
-// openWriter checks that the location can take a backup of this cluster, and creates the writer.
+// openWriter creates the writer.
 func (b *Backup) openWriter(ctx context.Context) error {
-	catalog, err := backup.ReadPartialCatalog(ctx, b.location, func(*backup.Backup) bool { return false })
-	if err != nil {
-		return b.errorWithAdvice(err)
-	}
-	if err := catalog.CheckReadable(); err != nil {
-		return b.errorWithAdvice(err)
-	}
-	b.engine.WarnSkippedBackups(catalog)
-	b.previous = catalog.LastIntact()
-
-	// This request requires read access to all buckets, so it also proves that the user's permissions
-	// hide nothing from the backup.
-	cluster, err := admin.RecordBackupTime(ctx, b.engine.Client, nil)
-	if isForbidden(err) {
-		return withAdvice(err, "back up as a user who can read all buckets: "+b.engine.Terms.AddBackupUser)
-	}
-	if err != nil {
-		return err
-	}
-	b.clusterID = cluster.Cluster
-	if err := b.checkPrevious(); err != nil {
-		return err
-	}
-
 	recipients, err := b.recipientsWithSecret(ctx)
 	if err != nil {
 		return b.errorWithAdvice(err)
 	}
-	b.writer, err = backup.NewWriter(ctx, b.location, b.clusterID, catalog, recipients)
+	b.writer, err = b.location.NewWriter(ctx, recipients)
 	if err != nil {
 		return b.errorWithAdvice(err)
 	}
+	b.previous = b.writer.Previous()
 	b.counters.Store(b.writer)
+	b.writer.KeepUntil(b.options.KeepUntil)
 	if b.options.MayMissWrites() {
 		b.writer.MarkMayMissWrites()
 	}
@@ -233,22 +335,14 @@ func (b *Backup) recipientsWithSecret(ctx context.Context) (backup.Recipients, e
 	return recipients.WithSecret([]byte(response.Secret))
 }
 
-// checkPrevious keeps the backups of two clusters from being mixed by mistake.
-func (b *Backup) checkPrevious() error {
-	if b.previous == nil || b.previous.Cluster == b.clusterID {
-		return nil
-	}
-	if b.options.CheckOtherCluster != nil {
-		return b.options.CheckOtherCluster(b.previous)
-	}
-	err := errors.New("this location has backups of another cluster, or of this one before it was rebuilt")
-	return withAdvice(err, "choose another location, such as a new directory next to it")
-}
-
 // writeBackup backs up the users and all buckets.
 func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 	if err := b.openWriter(ctx); err != nil {
 		return nil, err
+	}
+	listing, err := b.listReadableBuckets(ctx)
+	if err != nil {
+		return nil, b.errorWithAdvice(err)
 	}
 	if b.options.Users {
 		users, err := b.engine.readUsers(ctx)
@@ -260,7 +354,7 @@ func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 		}
 	}
 
-	completed, err := b.writeKeysAndManifest(ctx)
+	completed, err := b.writeKeysAndManifest(ctx, listing)
 	if err != nil {
 		return nil, b.errorWithAdvice(err)
 	}
@@ -268,17 +362,16 @@ func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 }
 
 // writeKeysAndManifest adds all keys to the writer, and completes the backup.
-func (b *Backup) writeKeysAndManifest(ctx context.Context) (*backup.Backup, error) {
+func (b *Backup) writeKeysAndManifest(ctx context.Context, listing *api.Buckets) (*backup.Backup, error) {
 	defer b.writer.Abort()
 	ctx, abort := context.WithCancelCause(ctx) // uploads use it, and outlast a pause
 	defer abort(nil)
 
 	var err error
 	if b.options.Consistent {
-		b.writer.MarkConsistent()
-		err = b.engine.whileWritesPaused(ctx, abort, func(progress func()) error { return b.writeBuckets(ctx, progress) })
+		err = b.writeBucketsConsistently(ctx, abort, listing)
 	} else {
-		err = b.writeBucketsOnline(ctx)
+		err = b.writeBucketsOnline(ctx, listing)
 	}
 	if err != nil {
 		return nil, err
@@ -286,159 +379,16 @@ func (b *Backup) writeKeysAndManifest(ctx context.Context) (*backup.Backup, erro
 	return b.writer.Close(ctx)
 }
 
-// writeBucketsOnline is writeBuckets while clients keep writing.
-func (b *Backup) writeBucketsOnline(ctx context.Context) error {
-	if err := b.writeBuckets(ctx, func() {}); err != nil {
-		return err
-	}
-	// This comes last, because the cluster's first transaction may have run during the backup.
-	return retry(ctx, maxAttempts, func() error {
-		cluster, err := admin.RecordBackupTime(ctx, b.engine.Client, nil)
-		if err == nil && cluster.UsesTransactions {
-			b.writer.MarkMaySplitTransactions()
-		}
-		return err
-	})
-}
-
-// writeBuckets adds the keys of all buckets to the writer. It calls progress for each page.
-func (b *Backup) writeBuckets(ctx context.Context, progress func()) error {
-	retries := b.engine.newLoggingRetrier(maxAttempts, b.options.quorumAdvice(b.engine.Terms))
-	listing, err := b.listBuckets(ctx, retries)
-	if err != nil {
-		return err
-	}
-	plan, err := b.planReads(ctx, listing, progress)
-	if err != nil {
-		return err
-	}
-
-	names := slices.Collect(maps.Keys(plan.listed))
-	if b.previous != nil {
-		// A small bucket may be known only to nodes that did not respond, so add those of the last
-		// backup.
-		names = slices.AppendSeq(names, maps.Keys(b.previous.Buckets))
-	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		if err := b.writeBucket(ctx, retries, plan, name, progress); err != nil {
-			return fmt.Errorf("bucket %s: %w", name, err)
-		}
-	}
-	return b.recordDigests(ctx, plan)
-}
-
-// writeBucket adds a bucket and its keys to the writer. It omits a bucket that is neither listed nor
-// has keys, because that was dropped.
-func (b *Backup) writeBucket(ctx context.Context, retries retrier, plan *readPlan, name string, progress func()) error {
-	// The bucket may have been dropped and created again since it was listed.
-	settings, err := b.readSettings(ctx, retries, name)
-	if err != nil {
-		return err
-	}
-	progress()
-	if saved, isInherited := plan.inherited[name]; isInherited && wasRecreated(settings, saved) {
-		return errInheritedOutdated
-	}
-
-	if _, isListed := plan.listed[name]; isListed {
-		b.writer.BeginBucket(name, settings)
-	}
-	hasKeys := false // in the current listing
-	addPage := func(page *api.Page[api.Object]) error {
-		progress()
-		if len(page.MissingPartitions) > 0 {
-			return fmt.Errorf("%w: %s", errMissingPartitions, describeMissingPartitions(page.MissingPartitions))
-		}
-		// Later pages need no check, because a cursor is not valid after a drop.
-		if !hasKeys && len(page.Keys) > 0 {
-			if err := b.checkNotRecreated(ctx, retries, name, settings); err != nil {
-				return err
-			}
-			hasKeys = true
-			b.writer.BeginBucket(name, settings)
-		}
-		return b.addKeys(ctx, plan, name, page)
-	}
-	for _, sectors := range plan.sectorParameters(name) {
-		query := b.options.listKeysQuery(settings)
-		if sectors != "" {
-			query.Set("sectors", sectors)
-		}
-		hasKeys = false
-		if err := b.engine.forEachPage(ctx, retries, name, query, addPage); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (b *Backup) readSettings(ctx context.Context, retries retrier, name string) (settings api.Bucket, err error) {
-	err = retries.do(ctx, func() error {
-		response, err := admin.Bucket(ctx, b.engine.Client, name)
-		if err != nil {
-			return err
-		}
-		settings = response.Bucket
+// prune removes the backups that the retention rules do not select, and what failed runs have left.
+func (b *Backup) prune(ctx context.Context) error {
+	if b.skipsPruning {
 		return nil
-	})
-	return settings, err
-}
-
-// checkNotRecreated fails if the immutable settings of a bucket differ from those read before. Its keys
-// might not be restorable with those.
-func (b *Backup) checkNotRecreated(ctx context.Context, retries retrier, name string, before api.Bucket) error {
-	current, err := b.readSettings(ctx, retries, name)
-	if err != nil {
-		return err
 	}
-	if wasRecreated(current, before) {
-		return errRecreated
-	}
-	return nil
-}
-
-func wasRecreated(current, before api.Bucket) bool {
-	_, immutable := describeSettingsDiff(current, before)
-	return immutable
-}
-
-// listBuckets returns the buckets that the nodes report.
-func (b *Backup) listBuckets(ctx context.Context, retries retrier) (*api.Buckets, error) {
-	var listing *api.Buckets
-	err := retries.do(ctx, func() (err error) {
-		listing, err = admin.Buckets(ctx, b.engine.Client)
-		if err != nil {
-			return err
-		}
-		if listing.Partial && seesAllWrites(b.options.Level) {
-			// Treat it like a lost quorum, which is retried and gets the same advice.
-			return &client.Error{Problem: api.Problem{
-				Status: http.StatusServiceUnavailable,
-				Code:   api.CodeQuorumUnavailable,
-				Detail: "some buckets may be missing: too few nodes reported their buckets",
-			}}
-		}
-		return nil
-	})
-	return listing, err
-}
-
-// prune removes the backups that the retention rules do not select.
-func (b *Backup) prune(ctx context.Context) (backup.PruneResult, error) {
-	pruned, err := b.options.Keep.Prune(ctx, b.location, b.clusterID)
-	if err != nil {
-		err = fmt.Errorf("the backup is complete, but old ones could not be removed: %w", err)
-		if errors.Is(err, store.ErrUnreadable) {
-			return pruned, withAdvice(err, unreadableAdvice)
-		}
-		return pruned, err
-	}
-
-	if pruned.HeldBytes > 0 {
-		b.engine.warnf("keeping %s of old files that a damaged manifest may need; repair or remove that manifest to free them", humanize.Bytes(pruned.HeldBytes))
-	}
-	return pruned, nil
+	pruned, err := b.location.Prune(ctx, b.options.Keep)
+	pruned.Backups += b.pruned.Backups
+	pruned.Bytes += b.pruned.Bytes
+	b.pruned = pruned
+	return err
 }
 
 // errorWithAdvice wraps the error that prevented a backup, and adds what the user can do about it.
@@ -450,10 +400,18 @@ func (b *Backup) errorWithAdvice(err error) error {
 		next = "a consistent backup needs an admin: " + terms.GrantAdmin
 	case errors.Is(err, errPauseFailed):
 		next = terms.Repeat + " again when all nodes are up, or make an ordinary backup; older backups are intact"
+	case errors.Is(err, errPauseTooLong):
+		next = "allow a longer pause with " + terms.MaxPause + ", or make an ordinary backup, after which the next may have less to read; older backups are intact"
+	case errors.Is(err, errBucketsUnavailable):
+		next = b.options.quorumAdvice(terms) + "; or exclude each of those buckets from backups with " + terms.ExcludeBucket + "; older backups are intact"
 	case isQuorumLost(err):
 		next = b.options.quorumAdvice(terms) + "; older backups are intact"
 	case errors.Is(err, errMissingPartitions):
 		next = "start more nodes, or save what is left of each bucket with " + terms.SalvageBucket + "; older backups are intact"
+	case errors.Is(err, backup.ErrNotOwner):
+		next = terms.TakeoverAdvice()
+	case errors.Is(err, backup.ErrOnlyDataFiles):
+		next = "if the location is being copied, wait until that has finished; otherwise give those files up with " + terms.ForceBackup
 	case errors.Is(err, backup.ErrNeedsRecipients):
 		next = "add " + terms.EncryptTo + ", or choose another location for unencrypted backups"
 	case errors.Is(err, backup.ErrEncryptionUnknown):
@@ -467,7 +425,7 @@ func (b *Backup) errorWithAdvice(err error) error {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		next = "give this user write access to the location, or choose another location"
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		next = "free some space, or choose another location; older backups are intact"
+		next = "free some space by deleting backups with " + terms.DeleteBackup + " or by keeping fewer of those older than 48 hours, or enlarge the location; older backups are intact"
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		next = "check the path: the parent directory of the location must exist"
 	}

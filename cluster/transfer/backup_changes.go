@@ -23,9 +23,12 @@ const (
 
 var errNoDigests = errors.New("a replica is rebuilding its Merkle trees, or has outdated bucket settings")
 
-// errInheritedOutdated makes an incremental backup start again as a full one. It would otherwise save a
-// dropped bucket without its changed keys, or mixed with the keys of a new bucket of that name.
-var errInheritedOutdated = errors.New("buckets may have been created, dropped or reconfigured during the backup")
+// errInheritedOutdated makes an incremental backup start again as a full one; see startOver.
+var errInheritedOutdated = errors.New("the keys of the previous backup cannot be inherited")
+
+// bucketsChangedReason is a reason to start over. The backup would otherwise save a dropped bucket without
+// its changed keys, or mixed with the keys of a new bucket of that name.
+const bucketsChangedReason = "buckets may have been created, dropped or reconfigured during the backup"
 
 // clusterDigests combines the api.Digests of all replica counts.
 type clusterDigests struct {
@@ -50,7 +53,7 @@ func (d *clusterDigests) add(part *api.Digests) {
 
 // readPlan says which keys a backup reads. docs/design/backup.md explains why it may skip the others.
 type readPlan struct {
-	listed map[string]api.Bucket
+	listed map[string]api.Bucket // without the excluded ones
 	sizes  map[string]api.BucketSize
 	before *clusterDigests // from before the first key was read; nil if there are none
 
@@ -60,39 +63,62 @@ type readPlan struct {
 }
 
 // planReads compares the cluster with the previous backup, and has the writer inherit what is unchanged.
-func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, progress func()) (*readPlan, error) {
-	plan := &readPlan{listed: listing.All(), sizes: listing.Estimates}
+// Buckets that are not in first may be read only after inheritRest. Excluded buckets are added at once.
+func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, first []string) (*readPlan, error) {
+	for name, settings := range listing.Buckets {
+		if !settings.IsBackedUp() {
+			b.writer.BeginBucket(name, settings)
+		}
+	}
+	plan := &readPlan{listed: includedBuckets(listing.All()), sizes: listing.Estimates}
 	if b.options.MayMissWrites() {
 		b.writer.SetFullReason("changes cannot be tracked with salvage or a weaker consistency level")
 		return plan, nil
 	}
 	if len(plan.listed) == 0 {
-		b.writer.SetFullReason("the cluster has no buckets")
+		b.writer.SetFullReason("the cluster has no buckets to read")
 		return plan, nil
 	}
 	plan.before = b.readDigests(ctx, plan.listed)
-	progress()
 	switch {
 	case plan.before == nil:
 		b.writer.SetFullReason("the replicas could not report what has changed")
 		return plan, nil
-	case b.readsAllKeys:
-		b.writer.SetFullReason(errInheritedOutdated.Error())
+	case b.fullReason != "":
+		b.writer.SetFullReason(b.fullReason)
 		return plan, nil
 	case b.previous == nil:
-		b.writer.SetFullReason("there is no previous backup")
+		b.writer.SetFullReason("there is no previous backup of this cluster to build on")
 		return plan, nil
-	case !plan.hasAllBuckets(b.previous.Buckets):
-		b.writer.SetFullReason("a bucket of the previous backup is gone or was recreated")
+	case !plan.hasAllBuckets(includedBuckets(b.previous.Buckets)):
+		b.writer.SetFullReason("a bucket of the previous backup is gone, or was recreated or excluded")
 		return plan, nil
 	}
 
-	changed, ok, err := b.writer.Inherit(ctx, &plan.before.Digests, progress)
+	changed, ok, err := b.writer.Inherit(ctx, &plan.before.Digests, first)
 	if ok {
-		plan.inherited = b.previous.Buckets
+		plan.inherited = includedBuckets(b.previous.Buckets)
 		plan.changed = changed
 	}
 	return plan, err
+}
+
+// inheritRest prepares the writer for the buckets that planReads was not given.
+func (b *Backup) inheritRest(ctx context.Context, plan *readPlan) error {
+	if len(plan.inherited) == 0 {
+		return nil
+	}
+	fullReason, err := b.writer.InheritRest(ctx)
+	if fullReason != "" {
+		return b.startOver(fullReason)
+	}
+	return err
+}
+
+// startOver returns the error that makes Run begin again, and read all keys.
+func (b *Backup) startOver(reason string) error {
+	b.fullReason = reason
+	return errInheritedOutdated
 }
 
 // hasAllBuckets reports whether the saved buckets still exist, with the same immutable settings.
@@ -197,7 +223,7 @@ func (b *Backup) recordDigests(ctx context.Context, plan *readPlan) error {
 	after := b.readDigests(ctx, plan.listed)
 	isSameEpoch := after != nil && after.Epoch == before.Epoch
 	if !isSameEpoch && len(plan.inherited) > 0 {
-		return errInheritedOutdated
+		return b.startOver(bucketsChangedReason)
 	}
 	if !isSameEpoch || after.replicas != before.replicas {
 		return nil

@@ -8,19 +8,22 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/table/schema"
 )
+
+// bucketSetter is admin.SetBucket or admin.RestoreBucketSettings.
+type bucketSetter func(context.Context, *client.Client, string, api.Bucket) (*api.BucketSettings, error)
 
 // initBucketSettings gives a bucket that was never used or configured the settings that its keys
 // had at their origin, and returns the effective settings. This must happen before the first write,
 // which makes some of them immutable. origin describes the source in a message.
-func (e Engine) initBucketSettings(ctx context.Context, bucket string, settings api.Bucket, origin string) (api.Bucket, error) {
+func (e Engine) initBucketSettings(ctx context.Context, set bucketSetter, bucket string, settings api.Bucket, origin string) (api.Bucket, error) {
 	if reflect.DeepEqual(settings, api.DefaultBucket) {
 		return settings, nil // nothing to do, so no manage grant is needed
 	}
-	e.notef("%s gets the settings of %s", bucket, origin)
-	applied, err := admin.SetBucket(ctx, e.Client, bucket, settings)
+	e.notef("bucket %s gets the settings of %s", bucket, origin)
+	applied, err := set(ctx, e.Client, bucket, settings)
 	if err != nil {
 		return api.Bucket{}, fmt.Errorf("set up bucket %s: %w", bucket, err)
 	}
@@ -63,6 +66,7 @@ func describeSettingsDiff(current, saved api.Bucket) (differences string, immuta
 		{"w", current.W, saved.W, false},
 		{"dw", current.DW, saved.DW, false},
 		{"sloppy", current.Sloppy, saved.Sloppy, false},
+		{"backup", current.IsBackedUp(), saved.IsBackedUp(), false},
 		{"ttl", current.TTL, saved.TTL, false},
 		{"index", strings.Join(current.Index, " "), strings.Join(saved.Index, " "), false},
 	}

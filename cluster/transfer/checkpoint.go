@@ -37,7 +37,7 @@ func (k *SampleKey) mustExist() bool {
 }
 
 // CheckSameCluster fails if the completed lines were stored in another cluster, or in this one before
-// it was rebuilt or the bucket was dropped. path names the checkpoint in errors.
+// it was recreated or the bucket was dropped. path names the checkpoint in errors.
 func (c *Checkpoint) CheckSameCluster(ctx context.Context, cluster *client.Client, bucket, path string) error {
 	if c.Sample == nil {
 		return nil
@@ -50,7 +50,7 @@ func (c *Checkpoint) CheckSameCluster(ctx context.Context, cluster *client.Clien
 	})
 	switch {
 	case hasCode(err, api.CodeInvalidArgument):
-		return invalid(fmt.Errorf("%s belongs to an import into another cluster, or into this one before it was rebuilt or the bucket was dropped: use another file, or remove it to start over", path))
+		return invalid(fmt.Errorf("%s belongs to an import into another cluster, or into this one before it was recreated or the bucket was dropped: use another file, or remove it to start over", path))
 	case err != nil:
 		return fmt.Errorf("check that %s belongs to this cluster: %w", path, err)
 	case len(found.Values) == 0 && c.Sample.mustExist():

@@ -50,7 +50,7 @@ func (c *Copy) copyKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	existing, err := admin.Buckets(ctx, e.Client)
+	existing, err := e.listBucketsBeforeCreating(ctx, map[string]api.Bucket{c.options.Target: source.Bucket})
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (c *Copy) copyKeys(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		targetSettings, err = e.initBucketSettings(ctx, c.options.Target, wanted, c.options.Source)
+		targetSettings, err = e.initBucketSettings(ctx, admin.SetBucket, c.options.Target, wanted, c.options.Source)
 		if err != nil {
 			return err
 		}

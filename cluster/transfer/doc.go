@@ -21,7 +21,10 @@
 //	engine.go           Engine: the client, messages, pacing and memory
 //	terms.go            how messages name options and commands
 //	backup.go, restore.go, export.go, import.go, copy.go, empty.go  the operations
+//	backup_buckets.go   selects, orders and reads the buckets of a backup
 //	backup_changes.go   finds the keys that a backup must read
+//	restore_damage.go   explains the damaged files that a restore has met
+//	location.go         deletes, keeps and holds backups
 //	import_batches.go   the batches and retries of an import
 //	line_reader.go      reads and decompresses the input of an import
 //	record.go           parses one line of it
@@ -29,8 +32,10 @@
 //	users.go            backs up and restores users
 //	pause.go            keeps writes paused for a consistent backup
 //	key_writer.go       writes the keys that a bucket is missing
+//	target_reader.go    reads their current values, with bounded memory
 //	write_stats.go      counts what keyWriter did
 //	versions.go         compares the versions of a key
+//	bucket_list.go      finds out which target buckets exist
 //	bucket_settings.go  initializes and compares the settings of target buckets
 //	tables.go           the TTL and the keys of DynamoDB tables
 //	pages.go            reads a bucket page by page

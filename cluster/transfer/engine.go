@@ -3,10 +3,10 @@ package transfer
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"time"
 
-	"github.com/rondodb/rondo/api"
+	"golang.org/x/sync/semaphore"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/budget"
 )
@@ -16,6 +16,9 @@ import (
 type Engine struct {
 	Client *client.Client
 	Terms  Terms
+	IsJob  bool // see backup.LocationOptions
+
+	MinScrubBytes int64 // see backup.LocationOptions
 
 	// Warn receives problems that do not stop an operation, and Note other things that its user should know.
 	Warn func(message string)
@@ -25,9 +28,17 @@ type Engine struct {
 	// that took. It may block, to yield to other work. Its error ends the operation.
 	Pace func(ctx context.Context, took time.Duration) error
 
-	// Memory is charged, through siblings, for the pages and lines that are held between two requests.
-	// If it is set, operations also read ahead less.
-	Memory *budget.Share
+	// InNode is set if operations share the memory of a node. They then read ahead less.
+	InNode bool
+
+	// Memory is the pool for pages and long lines, if several operations share one. Evict must then end
+	// the operation; see budget.Pool.NewReservation.
+	Memory *budget.Pool
+	Evict  func()
+
+	// PageReads, unless nil, limits how many of those operations request a page at the same time. Memory
+	// cannot do that, because a page has no size until its values have been read.
+	PageReads *semaphore.Weighted
 }
 
 func (e Engine) warnf(format string, args ...any) {
@@ -48,17 +59,4 @@ func (e Engine) pace(ctx context.Context, began time.Time) error {
 		return nil
 	}
 	return e.Pace(ctx, time.Since(began))
-}
-
-// reserve grows a share to a total of bytes. If the budget is exhausted, it returns the same temporary
-// error as an overloaded node.
-func reserve(share *budget.Share, bytes int64) error {
-	if share.TryGrow(bytes) {
-		return nil
-	}
-	return &client.Error{Problem: api.Problem{
-		Status: http.StatusServiceUnavailable,
-		Code:   api.CodeOverloaded,
-		Detail: "other requests are using this node's memory: try again later",
-	}}
 }

@@ -3,6 +3,7 @@ package transfer
 import (
 	"errors"
 	"net/http"
+	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -73,6 +74,12 @@ func isForbidden(err error) bool { return hasStatus(err, http.StatusForbidden) }
 
 // isQuorumLost reports whether too few replicas were available for a request.
 func isQuorumLost(err error) bool { return hasCode(err, api.CodeQuorumUnavailable) }
+
+// isBucketUsed reports whether a bucket's settings were refused because it has held a key.
+func isBucketUsed(err error) bool {
+	problem, ok := errors.AsType[*client.Error](err)
+	return ok && problem.Code == api.CodeConflict && strings.Contains(problem.Detail, api.BucketUsedDetail)
+}
 
 func hasStatus(err error, status int) bool {
 	var problem *client.Error

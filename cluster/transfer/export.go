@@ -202,7 +202,7 @@ func appendLine(b []byte, key string, values []api.Value) []byte {
 	b = api.AppendKey(b, key)
 	b = append(b, ',')
 	if len(values) == 1 {
-		b = api.AppendSavedVersion(b, values[0])
+		b = api.AppendSavedVersion(api.GrowForVersions(b, values), values[0])
 	} else {
 		b = api.AppendVersions(append(b, `"values":`...), values)
 	}

@@ -34,13 +34,10 @@ const (
 	maxRecordedFailures    = 100              // failed lines that the checkpoint records individually
 )
 
-// Limits of an import with Engine.Memory, in bytes.
+// Limits of an import with Engine.InNode, in bytes.
 const (
 	limitedBufferedBytes = 4 << 20 // replaces maxBufferedBytes
 	limitedZstdWindow    = 8 << 20 // enough for zstd -19
-
-	// baseMemory is what such an import reserves while it has no long lines.
-	baseMemory = limitedBufferedBytes + maxRoundKeyBytes
 )
 
 // ImportOptions are the options of an import.
@@ -49,10 +46,13 @@ type ImportOptions struct {
 	// KeyField, unless empty, makes each whole line a value, and this field of it the key. Otherwise the
 	// lines have the format of Export.
 	KeyField string
+	// MaxValue is the nodes' size limit of a value in bytes, or 0 if it is unknown. With KeyField, longer
+	// lines are refused without being held in memory.
+	MaxValue int
 
 	Write    client.Options // consistency levels
 	Parallel int            // maximum number of concurrent requests; at least 1
-	RetryFor time.Duration  // how long to retry a line while the cluster is unavailable
+	RetryFor time.Duration  // how long to retry a batch that makes no progress
 
 	// Resume is the checkpoint of an earlier run, at whose offset the input is positioned.
 	Resume Checkpoint
@@ -110,7 +110,7 @@ func (e RetryTimeoutError) Unwrap() error { return e.lastErr }
 func (e Engine) NewImport(input io.Reader, options ImportOptions) (*Import, error) {
 	buffered := int64(maxBufferedBytes)
 	zstdWindow := uint64(zstd.MaxWindowSize)
-	if e.Memory != nil {
+	if e.InNode {
 		buffered = limitedBufferedBytes
 		zstdWindow = limitedZstdWindow
 	}
@@ -188,19 +188,44 @@ func (im *Import) advanceCheckpoint() error {
 	return im.options.SaveCheckpoint(im.checkpoint)
 }
 
-// reserveMemory grows a share so that it covers the buffers and a line of this size. It waits for a few
-// seconds if the budget is exhausted.
-func (im *Import) reserveMemory(ctx context.Context, memory *budget.Share, lineBytes int) error {
-	const attempts = 8
-	const lineCopies = 3 // as read and as parsed, and an earlier line that is being stored
-	if ctx.Err() != nil {
-		return ErrInterrupted
+// readRecord reads and parses the next line. If that is blank or invalid, it counts it, and ok is false.
+// Otherwise the caller must release the record's memory.
+func (im *Import) readRecord(ctx context.Context) (rec record, ok bool, err error) {
+	memory := im.engine.Memory.NewReservation(im.engine.Evict)
+	defer func() {
+		if !ok {
+			memory.Release()
+		}
+	}()
+	limit := maxLine
+	if im.keyOf != nil {
+		limit = cmp.Or(im.options.MaxValue, maxLine)
 	}
-	size := baseMemory + lineCopies*int64(lineBytes)
-	if im.lines.compressed {
-		size += limitedZstdWindow
+
+	line, err := im.lines.readLine(ctx, limit, memory)
+	if err != nil && !errors.Is(err, errLongLine) {
+		return record{}, false, err
 	}
-	return retry(ctx, attempts, func() error { return reserve(memory, size) })
+	im.readOffset.Store(im.lines.offset)
+	if err != nil {
+		im.recordFailure(im.lines.line, "", err)
+		return record{}, false, nil
+	}
+	if len(bytes.TrimSpace(line)) == 0 {
+		im.blank.Add(1)
+		return record{}, false, nil
+	}
+	rec, err = parseRecord(line, im.keyOf)
+	if errors.Is(err, errNoKey) {
+		err = fmt.Errorf("%w: use %s if each whole line is a value", err, im.engine.Terms.KeyField)
+	}
+	if err != nil {
+		im.recordFailure(im.lines.line, "", err)
+		return record{}, false, nil
+	}
+	rec.line = im.lines.line
+	rec.memory = memory
+	return rec, true, nil
 }
 
 // importRound reads lines for a while, and returns when all of them are stored or have failed
@@ -211,42 +236,22 @@ func (im *Import) importRound(ctx context.Context) (readErr, err error) {
 	if im.options.SaveCheckpoint != nil {
 		duration = checkpointInterval
 	}
-	memory := im.engine.Memory.NewSibling()
-	defer memory.Release()
-	reserveLine := func(size int) error { return im.reserveMemory(ctx, &memory, size) }
-	if err := reserveLine(0); err != nil {
-		return nil, err
-	}
 	began := time.Now()
 	sender := newBatchSender(ctx, im)
 
 	for time.Since(began) < duration && sender.keyBytes < maxRoundKeyBytes && sender.ctx.Err() == nil {
-		line, err := im.lines.readLine(reserveLine)
-		if err != nil && !errors.Is(err, errLongLine) {
+		rec, ok, err := im.readRecord(sender.ctx)
+		if err != nil {
 			return err, sender.wait()
 		}
-		im.readOffset.Store(im.lines.offset)
-		if err != nil {
-			im.recordFailure(im.lines.line, "", err)
+		if !ok {
 			continue
 		}
-		if len(bytes.TrimSpace(line)) == 0 {
-			im.blank.Add(1)
-			continue
-		}
-		rec, err := parseRecord(line, im.keyOf)
-		if errors.Is(err, errNoKey) {
-			err = fmt.Errorf("%w: use %s if each whole line is a value", err, im.engine.Terms.KeyField)
-		}
-		if err != nil {
-			im.recordFailure(im.lines.line, "", err)
-			continue
-		}
-		rec.line = im.lines.line
 
 		// Lines with the same key must be stored in order, so finish the earlier one first.
 		if sender.keys[rec.key] {
 			if err := sender.wait(); err != nil {
+				rec.memory.Release()
 				return nil, err
 			}
 			sender = newBatchSender(ctx, im)

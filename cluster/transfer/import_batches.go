@@ -66,6 +66,7 @@ func (b *batchSender) flush() {
 	b.batchSize = 0
 	b.requests.Go(func() error {
 		defer b.importer.budget.Release(size)
+		defer records[0].memory.Release() // a record that has any is alone in its batch
 		return b.importer.storeBatchWithRetries(b.ctx, records)
 	})
 }
@@ -83,7 +84,9 @@ func (b *batchSender) wait() error {
 func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) error {
 	firstNode := rand.IntN(1 << 20) // spreads the batches over the nodes; Prefer wraps around
 	var deadline time.Time
+	lastProgress := 0 // the last attempt that has finished a record
 	for attempt := 0; attempt == 0 || ctx.Err() == nil; attempt++ {
+		before := len(records)
 		// A request in flight is not cancelled, so that an interrupted round can still complete.
 		var err error
 		records, err = im.tryStoreBatch(context.WithoutCancel(ctx), im.engine.Client.Prefer(firstNode+attempt), records)
@@ -95,10 +98,12 @@ func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) e
 		}
 
 		im.retries.Add(int64(len(records)))
-		delay := nodeRetry.Delay(attempt, err)
-		if deadline.IsZero() {
+		// A batch that replaces large values can take many attempts, each of which stores a few lines.
+		if attempt == 0 || len(records) < before {
+			lastProgress = attempt
 			deadline = time.Now().Add(im.options.RetryFor)
 		}
+		delay := nodeRetry.Delay(attempt-lastProgress, err)
 		if time.Now().Add(delay).After(deadline) {
 			return RetryTimeoutError{line: records[0].line, retryFor: im.options.RetryFor, lastErr: err}
 		}

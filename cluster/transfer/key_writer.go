@@ -19,26 +19,32 @@ const maxRounds = 20
 // value gets them. A key with different values is skipped, unless overwrite is set.
 //
 // It reads each key first and writes it atomically, with the context of that read, so a run can be
-// repeated after any interruption. It is safe for concurrent use.
+// repeated after any interruption. Without overwrite, that write loses against all that the read has not
+// seen: see api.Operation.IfMissing. It is safe for concurrent use.
 type keyWriter struct {
 	client   *client.Client // reads and writes at weakestLevelSeeingAllWrites(settings)
+	reader   *targetReader  // writers that run concurrently should share it
 	bucket   string
 	settings api.Bucket // of that bucket
 	stats    *writeStats
 	terms    Terms
 
-	overwrite bool // replace keys that have different values
-	dryRun    bool // count the keys that would be written, but write nothing
+	overwrite      bool // replace keys that have different values
+	dryRun         bool // count the keys that would be written, but write nothing
+	ignoreReadOnly bool // write in read-only mode too
+	noExpiry       bool // write all versions, without their expiry times
 }
 
 // newKeyWriter returns a writer for a bucket with the given settings, which counts keys in stats.
 func (e Engine) newKeyWriter(bucket string, settings api.Bucket, stats *writeStats) *keyWriter {
 	// At a weaker level, a read could miss a value, and the key would be mistaken for missing. Writes
 	// need the same level, or local reads in another region could still return an overwritten value.
-	// Fallback replicas lack most keys, so they must not count, whatever the bucket's setting.
+	// Fallback replicas lack most keys, so they must not count, whatever the bucket's setting. Nor does
+	// its dw apply: the user may delete the source as soon as the operation has succeeded.
 	level := weakestLevelSeeingAllWrites(settings)
 	return &keyWriter{
-		client:   e.Client.With(client.Options{R: level, W: level, Sloppy: new(false)}),
+		client:   e.Client.With(client.Options{R: level, W: level, DW: level, Sloppy: new(false)}),
+		reader:   newTargetReader(),
 		bucket:   bucket,
 		settings: settings,
 		stats:    stats,
@@ -52,6 +58,11 @@ type pendingKeys map[api.Key]*pendingKey
 type pendingKey struct {
 	versions     []api.Value // the versions that the key should have, newest first
 	maybeWritten bool        // a write of this run has ended with an unknown outcome
+
+	// These are used without overwrite. All attempts have the context of the first read, because that of
+	// a later one could cover a client's delete.
+	firstContext string
+	rejected     bool // the key has changed since the first read
 }
 
 // writeMissing brings a page of keys into the bucket. A key that cannot be written is counted as
@@ -59,6 +70,9 @@ type pendingKey struct {
 func (w *keyWriter) writeMissing(ctx context.Context, objects []api.Object) error {
 	pending := pendingKeys{}
 	for _, object := range objects {
+		if w.noExpiry {
+			object.Values = withoutExpiry(object.Values)
+		}
 		versions := unexpiredVersions(object.Values, time.Now())
 		switch {
 		case len(versions) > 0:
@@ -99,12 +113,14 @@ func (w *keyWriter) syncPendingKeys(ctx context.Context, pending pendingKeys) er
 	}
 
 	var writes []api.Operation
+	largestReplaced := 1 // bytes
 	var temporaryErr error
-	for current, err := range w.client.GetAll(ctx, w.bucket, keys) {
+	for current, err := range w.reader.getAll(ctx, w.client, w.bucket, keys) {
 		switch {
 		case err == nil:
 			if write, needed := w.planWrite(pending, current); needed {
 				writes = append(writes, write)
+				largestReplaced = max(largestReplaced, dataSize(current.Values))
 			}
 		case client.IsTemporary(err):
 			temporaryErr = err
@@ -115,8 +131,9 @@ func (w *keyWriter) syncPendingKeys(ctx context.Context, pending pendingKeys) er
 		}
 	}
 
+	maxWrites := max(1, api.MaxBatchBytes/largestReplaced) // replicas read the values that a batch replaces
 	for len(writes) > 0 {
-		n := writesFittingInBatch(writes)
+		n := min(writesFittingInBatch(writes), maxWrites)
 		err := w.sendBatch(ctx, pending, writes[:n])
 		if err != nil && !client.IsTemporary(err) {
 			return err
@@ -139,19 +156,31 @@ func (w *keyWriter) planWrite(pending pendingKeys, current *api.Object) (write a
 	case upToDate:
 		delete(pending, current.Key)
 		w.stats.unchanged.Add(1)
-	case len(current.Values) > 0 && !w.overwrite:
+	case !w.overwrite && (len(current.Values) > 0 || wanted.rejected):
 		delete(pending, current.Key)
 		w.stats.skipped.Add(1)
 	case len(wanted.versions) > 1 && !keepsSiblings:
 		w.markFailed(pending, current.Key, fmt.Errorf("it has %d versions, and this bucket stores only one per key: use a bucket with resolve=siblings; from there, an export with %s and an import bring one version here", len(wanted.versions), w.terms.NewestSibling))
 	case w.dryRun:
 		w.markWritten(pending, current.Key)
-	case len(current.Values) == 0:
-		return api.Operation{Key: current.Key, Restore: wanted.versions, Context: client.NoContext}, true
 	default:
-		return api.Operation{Key: current.Key, Restore: wanted.versions, Context: current.Context}, true
+		return w.newWrite(wanted, current), true
 	}
 	return api.Operation{}, false
+}
+
+// newWrite returns the operation that gives a key the wanted versions.
+func (w *keyWriter) newWrite(wanted *pendingKey, current *api.Object) api.Operation {
+	write := api.Operation{Key: current.Key, Restore: wanted.versions, Context: current.Context, IgnoreReadOnly: w.ignoreReadOnly}
+	switch {
+	case !w.overwrite:
+		wanted.firstContext = cmp.Or(wanted.firstContext, current.Context)
+		write.Context = wanted.firstContext
+		write.IfMissing = true
+	case len(current.Values) == 0:
+		write.Context = client.NoContext
+	}
+	return write
 }
 
 // writesFittingInBatch returns how many of the writes fit into the next request, which is at least
@@ -160,7 +189,7 @@ func writesFittingInBatch(writes []api.Operation) int {
 	const versionOverhead = 100 // bytes of field names, expiry and revision
 	size := 0
 	for i, write := range writes {
-		size += len(write.Key)
+		size += len(write.Key) + len(write.Context)
 		for _, v := range write.Restore {
 			size += versionOverhead + len(v.ContentType) + len(v.Data)
 		}
@@ -194,6 +223,7 @@ func (w *keyWriter) sendBatch(ctx context.Context, pending pendingKeys, writes [
 			}
 		case problem.Code == api.CodeConflict, problem.Code == api.CodePreconditionFailed:
 			// Another client has changed the key. The next round reads it again.
+			pending[write.Key].rejected = true
 		case isKeyError(err):
 			w.markFailed(pending, write.Key, err)
 		default:

@@ -41,3 +41,20 @@ func TestKeyWriterIgnoresFallbackReplicas(t *testing.T) {
 	saved := api.Object{Key: "k", Values: []api.Value{{Data: []byte("1")}}}
 	assert.NoError(t, writer.writeMissing(t.Context(), []api.Object{saved}))
 }
+
+// Accepting the default settings is no remedy for a conflict that has nothing to do with the bucket's keys.
+func TestRestoreReportsOtherConflictsOfSettings(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(http.StatusConflict)
+		io.WriteString(w, `{"status":409,"code":"conflict","detail":"there is no room for more"}`)
+	}))
+	defer node.Close()
+	c, err := client.New(client.Config{Nodes: []string{node.URL}})
+	require.NoError(t, err)
+	defer c.Close()
+
+	restore := &Restore{engine: Engine{Client: c}}
+	_, err = restore.prepareBucket(t.Context(), &api.Buckets{}, "b", api.Bucket{Resolve: "merge"})
+	assert.ErrorContains(t, err, "there is no room for more")
+}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/humanize"
 )
 
@@ -19,8 +21,11 @@ const maxLine = api.MaxRestoreBytes
 
 const lineBuffer = 256 << 10
 
-// errLongLine is the error for a line of more than maxLine bytes.
-var errLongLine = fmt.Errorf("line is longer than %s", humanize.Bytes(maxLine))
+// lineCopies is how often a line is in memory: as read, as parsed, and in a request.
+const lineCopies = 3
+
+// errLongLine is wrapped by the error for a line that exceeds the limit.
+var errLongLine = errors.New("line is longer")
 
 // lineReader reads the lines of an import, and tracks its position for checkpoints.
 type lineReader struct {
@@ -74,37 +79,48 @@ var unsupportedFormats = map[string]string{
 	"\xfe\xff":   "UTF-16",
 }
 
-// readLine returns a copy of the next line, without its line ending. It skips an oversized line and
-// returns errLongLine. At the end of the input, it returns io.EOF. While a line grows beyond
-// lineBuffer, it calls reserve with the size so far, and stops if that fails.
-func (r *lineReader) readLine(reserve func(size int) error) ([]byte, error) {
-	const maxWithEnding = maxLine + len("\r\n")
-	var line []byte
+// readLine returns a copy of the next line, without its line ending. It skips a line of more than limit
+// bytes, and returns errLongLine. At the end of the input, it returns io.EOF.
+//
+// It adds a line that is too long for a batch to memory while that arrives, which may block.
+func (r *lineReader) readLine(ctx context.Context, limit int, memory *budget.Reservation) ([]byte, error) {
+	maxWithEnding := limit + len("\r\n")
+	var chunks [][]byte
 	size := 0
+	reserved := 0
 	for {
 		chunk, err := r.in.ReadSlice('\n')
 		size += len(chunk)
-		if size <= maxWithEnding {
-			line = append(line, chunk...)
-		}
-		if errors.Is(err, bufio.ErrBufferFull) {
-			if err := reserve(len(line)); err != nil {
-				return nil, err
-			}
-			continue
-		}
+		continues := errors.Is(err, bufio.ErrBufferFull)
 		isUnterminatedLastLine := err == io.EOF && size > 0
-		if err != nil && !isUnterminatedLastLine {
+		if err != nil && !continues && !isUnterminatedLastLine {
 			return nil, err
 		}
-		break
+
+		switch {
+		case continues && ctx.Err() != nil: // a decompressor may not read its input for a long time
+			return nil, ctx.Err()
+		case size > maxWithEnding:
+			chunks = nil
+			memory.Release()
+		case size > maxBatchBytes:
+			if err := memory.Add(ctx, lineCopies*int64(size-reserved)); err != nil {
+				return nil, err
+			}
+			reserved = size
+		}
+		if !continues {
+			chunks = append(chunks, chunk)
+			break
+		}
+		chunks = append(chunks, bytes.Clone(chunk))
 	}
 
 	r.offset += int64(size)
 	r.line++
 	if size > maxWithEnding {
-		return nil, errLongLine
+		return nil, fmt.Errorf("%w than %s", errLongLine, humanize.Bytes(int64(limit)))
 	}
-	line = bytes.TrimSuffix(line, []byte("\n"))
+	line := bytes.TrimSuffix(bytes.Join(chunks, nil), []byte("\n"))
 	return bytes.TrimSuffix(line, []byte("\r")), nil
 }

@@ -19,7 +19,7 @@ func TestLongLines(t *testing.T) {
 	}{
 		{"a", nil, 3}, {"", errLongLine, maxLine + 14}, {"last", nil, maxLine + 18}, {"", io.EOF, maxLine + 18},
 	} {
-		got, err := r.readLine(func(int) error { return nil })
+		got, err := r.readLine(t.Context(), maxLine, nil)
 		assert.Equal(t, want.text, string(got), "line %d", i+1)
 		assert.ErrorIs(t, err, want.err, "line %d", i+1)
 		assert.Equal(t, want.end, r.offset, "line %d", i+1)

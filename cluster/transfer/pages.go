@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -36,9 +37,9 @@ type fetchedPage struct {
 }
 
 // forEachPage lists a bucket with a query from listQuery, and calls process for each page, in
-// order. Unless memory is limited, it prefetches the next page while process runs.
+// order. Outside a node, it prefetches the next page while process runs.
 func (e Engine) forEachPage(ctx context.Context, retries retrier, bucket string, query url.Values, process func(*api.Page[api.Object]) error) error {
-	memory := e.Memory.NewSibling() // for the page that was fetched last
+	memory := e.Memory.NewReservation(e.Evict) // for the page that was fetched last
 	defer memory.Release()
 	var fetches sync.WaitGroup
 	defer fetches.Wait()
@@ -47,10 +48,9 @@ func (e Engine) forEachPage(ctx context.Context, retries retrier, bucket string,
 
 	fetched := make(chan fetchedPage, 1)
 	fetch := func(cursor string) {
-		memory.Release()
 		var page *api.Page[api.Object]
 		err := retries.do(ctx, func() (err error) {
-			page, err = e.readPage(ctx, bucket, query, cursor, &memory)
+			page, err = e.readPage(ctx, bucket, query, cursor, memory)
 			return err
 		})
 		fetched <- fetchedPage{page, err}
@@ -68,7 +68,7 @@ func (e Engine) forEachPage(ctx context.Context, retries retrier, bucket string,
 			return current.err
 		}
 		cursor = current.page.Cursor
-		isPrefetched = cursor != "" && e.Memory == nil
+		isPrefetched = cursor != "" && !e.InNode
 		if isPrefetched {
 			fetches.Go(func() { fetch(current.page.Cursor) })
 		}
@@ -84,21 +84,43 @@ func (e Engine) forEachPage(ctx context.Context, retries retrier, bucket string,
 	}
 }
 
-// readPage requests the page at a cursor once, and charges it to memory.
-func (e Engine) readPage(ctx context.Context, bucket string, query url.Values, cursor string, memory *budget.Share) (*api.Page[api.Object], error) {
+// readPage requests the page at a cursor once. Its memory replaces that of the previous page.
+func (e Engine) readPage(ctx context.Context, bucket string, query url.Values, cursor string, memory *budget.Reservation) (*api.Page[api.Object], error) {
 	if cursor != "" {
 		query = maps.Clone(query)
 		query.Set("cursor", cursor)
 	}
-	page, err := admin.ListPage[api.Object](ctx, e.Client, bucket, query)
+	memory.Release()
+	ctx = budget.WithReservation(ctx, memory)
+	page, err := e.listPage(ctx, bucket, query)
+	if e.Memory != nil && (errors.Is(err, budget.ErrPoolExhausted) || hasCode(err, api.CodeOverloaded)) {
+		// Take turns with the other operations, which could otherwise win every time.
+		memory.Release()
+		if memory.AwaitOverdraft(ctx) != nil {
+			return nil, ErrInterrupted
+		}
+		page, err = e.listPage(ctx, bucket, query)
+	}
 	if err != nil {
+		memory.Release()
 		return nil, err
 	}
-	if err := reserve(memory, int64(len(page.Raw))); err != nil {
-		return nil, err
-	}
+
+	const pageCopies = 2 // the decoded keys, and the line of one of them
+	memory.Shrink(pageCopies * int64(len(page.Raw)))
 	page.Raw = nil // only the decoded keys are needed
 	return page, nil
+}
+
+// listPage requests a page within the limit of PageReads.
+func (e Engine) listPage(ctx context.Context, bucket string, query url.Values) (*api.Page[api.Object], error) {
+	if e.PageReads != nil {
+		if err := e.PageReads.Acquire(ctx, 1); err != nil {
+			return nil, err
+		}
+		defer e.PageReads.Release(1)
+	}
+	return admin.ListPage[api.Object](ctx, e.Client, bucket, query)
 }
 
 // describeMissingPartitions names the partitions that a salvage has reported as missing.

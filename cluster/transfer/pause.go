@@ -17,22 +17,19 @@ const (
 
 	// pauseAttempts is how often a renewal is tried while a node does not respond.
 	pauseAttempts = 3
-
-	// maxPausedStall is how long writes stay paused for a backup that is stuck, for example on its
-	// location.
-	maxPausedStall = time.Minute
 )
 
 var (
 	errPauseFailed  = errors.New("cannot keep writes paused")
-	errPauseStalled = fmt.Errorf("it made no progress for %v while writes were paused", maxPausedStall)
+	errPauseTooLong = errors.New("reading the linearizable buckets takes longer than their writes may be paused")
 )
 
-// whileWritesPaused calls read, and succeeds only if all nodes have refused writes for that whole time.
-// read must call progress regularly. If it does not, or the pause fails, abort is called, which must end
-// ctx. Writes then resume even if read hangs.
-func (e Engine) whileWritesPaused(ctx context.Context, abort context.CancelCauseFunc, read func(progress func()) error) error {
-	pause, err := admin.PauseWrites(ctx, e.Client)
+// whileWritesPaused calls read, and succeeds only if all nodes have refused writes to linearizable buckets
+// for that whole time. If the pause fails or exceeds the limit, abort is called, which must end ctx. Writes
+// then resume even if read hangs.
+func (e Engine) whileWritesPaused(ctx context.Context, abort context.CancelCauseFunc, limit time.Duration, read func() error) error {
+	deadline := time.Now().Add(limit)
+	pause, err := admin.PauseWrites(ctx, e.Client) // not cut short, because only its ID can end the pause
 	if err != nil {
 		return fmt.Errorf("%w: %w", errPauseFailed, err)
 	}
@@ -46,14 +43,16 @@ func (e Engine) whileWritesPaused(ctx context.Context, abort context.CancelCause
 		}
 		e.endPause(ctx, pause.ID)
 	})
-	stall := time.AfterFunc(maxPausedStall, func() { abort(errPauseStalled) })
-	defer stall.Stop()
+	expiry := time.AfterFunc(time.Until(deadline), func() { abort(fmt.Errorf("%w (%v)", errPauseTooLong, limit)) })
 
-	err = read(func() { stall.Reset(maxPausedStall) })
+	err = read()
 	if err == nil {
 		err = e.renewPause(ctx, pause.ID) // proves that the pause has held until now
 	}
-	if err != nil && ctx.Err() != nil {
+	if !expiry.Stop() {
+		<-ctx.Done() // abort may not have been called yet
+	}
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return err

@@ -41,6 +41,9 @@ type RestoreResult struct {
 	Keys  WriteCounts
 	Users *UserCounts // nil unless all users were tried
 
+	// CreatedUsers names the users that were created, or would be in a dry run.
+	CreatedUsers []string
+
 	// Failures describes the users, files and buckets that were left out, and then the first
 	// MaxListedFailures failed keys.
 	Failures []error
@@ -50,24 +53,30 @@ type RestoreResult struct {
 
 // Restore writes the keys of a backup that are missing from a cluster.
 type Restore struct {
-	engine  Engine
-	options RestoreOptions
-	backup  *backup.Backup
-	reader  *backup.Reader
+	engine   Engine
+	options  RestoreOptions
+	location store.Store
+	backup   *backup.Backup
+	reader   *backup.Reader
 
 	stats          writeStats
 	users          *UserCounts
+	createdUsers   []string
 	failedUsers    []error
 	skippedBuckets []error // why each of them was skipped
 
 	mu           sync.Mutex // guards damagedFiles while ranges are being restored
-	damagedFiles []*backup.FileError
+	damagedFiles []damagedFile
 }
 
 // ChooseBackup returns the newest backup that was complete at a time, or the newest of all if that is
 // zero. If that backup is unusable, it does not fall back to an older one, whose values could replace
 // newer ones. Only the user may decide that.
-func (e Engine) ChooseBackup(catalog backup.Catalog, at time.Time) (*backup.Backup, error) {
+//
+// If the cluster with the lineage has backups of its own, only an exact time selects one of another cluster.
+func (e Engine) ChooseBackup(catalog backup.Catalog, lineage *api.Lineage, at time.Time) (*backup.Backup, error) {
+	newest := catalog.LastIntact()
+	catalog = catalog.PreferOwn(lineage, at)
 	if len(catalog) == 0 {
 		return nil, notFound(errors.New("there is no backup"), "")
 	}
@@ -87,6 +96,11 @@ func (e Engine) ChooseBackup(catalog backup.Catalog, at time.Time) (*backup.Back
 	}
 	if err == nil {
 		e.WarnSkippedBackups(catalog)
+		if !chosen.Backup.BelongsTo(lineage) {
+			e.notef("the backup of %s is from another cluster; if this one replaces it, make its first backup in this location with %s", chosen.ID(), e.Terms.ForceBackup)
+		} else if chosen.Backup == catalog.LastIntact() && chosen.Backup != newest {
+			e.warnf("the location has a newer backup from another cluster, or from this one before a rollback or failover: to restore that one, use %s %s", e.Terms.SelectBackup, newest.Name())
+		}
 		return chosen.Backup, nil
 	}
 
@@ -109,6 +123,10 @@ func (e Engine) NewRestore(location store.Store, b *backup.Backup, options Resto
 		err := fmt.Errorf("the backup of %s has no bucket %s", b.Name(), options.Bucket)
 		return nil, notFound(err, "choose one of its buckets: "+humanize.AndList(slices.Sorted(maps.Keys(b.Buckets))))
 	}
+	if !b.Buckets[options.Bucket].IsBackedUp() {
+		err := fmt.Errorf("the backup of %s has no keys of bucket %s, which was excluded from backups", b.Name(), options.Bucket)
+		return nil, notFound(err, "choose a backup that includes it: see "+e.Terms.ListBackups)
+	}
 	reader, err := backup.NewReader(location, b, options.Identities)
 	switch {
 	case errors.Is(err, backup.ErrEncrypted):
@@ -118,22 +136,31 @@ func (e Engine) NewRestore(location store.Store, b *backup.Backup, options Resto
 	case err != nil:
 		return nil, err
 	}
-	return &Restore{engine: e, options: options, backup: b, reader: reader}, nil
+	return &Restore{engine: e, options: options, location: location, backup: b, reader: reader}, nil
 }
 
 // Progress counts the keys so far.
 func (r *Restore) Progress() WriteCounts { return r.stats.counts() }
 
-// Run restores the users and the keys. It also returns an error if it has finished, but something
-// could not be restored.
+// Run restores the buckets, the keys and the users. It also returns an error if it has finished, but
+// something could not be restored.
 func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
+	release, err := r.holdBackup(ctx)
+	if err != nil {
+		return RestoreResult{}, err
+	}
+	defer release()
+
 	for _, warning := range r.backup.Warnings() {
 		r.engine.warnf("%s", warning)
+	}
+	if excluded := r.backup.ExcludedBuckets(); len(excluded) > 0 && r.options.Bucket == "" {
+		r.engine.warnf("the backup has the settings, but no keys, of the excluded %s", describeBuckets(excluded))
 	}
 	if r.backup.Users != nil && !r.options.Users && r.options.Bucket == "" {
 		r.engine.warnf("the users in the backup are not restored: to create the missing ones, restore with %s", r.engine.Terms.Users)
 	}
-	err := r.restoreAll(ctx)
+	err = r.restoreAll(ctx)
 	err = r.engine.finishWrites(ctx, "restore", &r.stats, err)
 
 	var fileErrors []error
@@ -141,20 +168,36 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 		fileErrors = append(fileErrors, fileErr)
 	}
 	result := RestoreResult{
-		Keys:     r.Progress(),
-		Users:    r.users,
-		Failures: slices.Concat(r.failedUsers, fileErrors, r.skippedBuckets, r.stats.failures),
-		Finished: err == nil,
+		Keys:         r.Progress(),
+		Users:        r.users,
+		CreatedUsers: r.createdUsers,
+		Failures:     slices.Concat(r.failedUsers, fileErrors, r.skippedBuckets, r.stats.failures),
+		Finished:     err == nil,
 	}
-	return result, cmp.Or(err, r.worstFailure())
+	if err != nil {
+		return result, err
+	}
+	return result, r.worstFailure(ctx)
 }
 
+// restoreAll creates the users last. An application that keeps retrying gets in as soon as its user
+// exists. It would find keys missing, and its first write would fix a bucket's default settings.
 func (r *Restore) restoreAll(ctx context.Context) error {
-	if r.options.Users {
-		if err := r.restoreUsers(ctx); err != nil {
-			return err
-		}
+	if !r.options.Users {
+		return r.restoreBuckets(ctx)
 	}
+	users, err := r.readSavedUsers(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.restoreBuckets(ctx); err != nil {
+		return err
+	}
+	return r.restoreUsers(ctx, users)
+}
+
+// restoreBuckets sets up all buckets, and then writes their keys.
+func (r *Restore) restoreBuckets(ctx context.Context) error {
 	writers, err := r.prepareBuckets(ctx)
 	if err != nil {
 		return err
@@ -167,17 +210,21 @@ func (r *Restore) restoreAll(ctx context.Context) error {
 // restoreRange writes the selected keys of one range. If a file of the range is damaged, it records
 // that and returns nil, so that the other ranges are still restored.
 func (r *Restore) restoreRange(ctx context.Context, keyRange *backup.Range, writers map[string]*keyWriter) error {
-	objects, err := r.reader.ReadRange(ctx, keyRange)
+	err := r.reader.ForEachBatch(ctx, keyRange, func(objects []api.Object) error {
+		return r.restoreObjects(ctx, objects, writers)
+	})
 	var fileErr *backup.FileError
 	if errors.As(err, &fileErr) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.damagedFiles = append(r.damagedFiles, fileErr)
+		r.damagedFiles = append(r.damagedFiles, damagedFile{fileErr, r.bucketsOf(keyRange)})
 		return nil
 	}
-	if err != nil {
-		return err
-	}
+	return err
+}
+
+// restoreObjects writes those of the objects that are selected.
+func (r *Restore) restoreObjects(ctx context.Context, objects []api.Object, writers map[string]*keyWriter) error {
 	objects = slices.DeleteFunc(objects, func(object api.Object) bool {
 		return writers[object.Bucket] == nil || !strings.HasPrefix(string(object.Key), r.options.Prefix)
 	})
@@ -186,7 +233,7 @@ func (r *Restore) restoreRange(ctx context.Context, keyRange *backup.Range, writ
 	for len(objects) > 0 && ctx.Err() == nil {
 		bucket := objects[0].Bucket
 		n := 1
-		for n < min(len(objects), api.MaxBatch) && objects[n].Bucket == bucket {
+		for n < len(objects) && objects[n].Bucket == bucket {
 			n++
 		}
 		began := time.Now()
@@ -202,12 +249,12 @@ func (r *Restore) restoreRange(ctx context.Context, keyRange *backup.Range, writ
 }
 
 // worstFailure returns the most serious reason why something was left out, or nil.
-func (r *Restore) worstFailure() error {
+func (r *Restore) worstFailure(ctx context.Context) error {
 	terms := r.engine.Terms
 	keysErr := r.stats.failedKeysError()
 	switch {
 	case len(r.damagedFiles) > 0:
-		return skippedRangesError(r.damagedFiles, terms)
+		return r.damagedFilesError(ctx)
 	case len(r.skippedBuckets) > 0:
 		err := fmt.Errorf("%s could not be restored", humanize.Plural(len(r.skippedBuckets), "bucket"))
 		return withAdvice(err, fmt.Sprintf("restore under a new name with %s and %s, or accept the current settings with %s", terms.Bucket, terms.As, terms.KeepSettings))
@@ -223,11 +270,16 @@ func (r *Restore) worstFailure() error {
 // prepareBuckets sets up the target buckets, and returns a writer for each, by the name that the
 // bucket has in the backup. Buckets that are not selected, or are skipped, have no writer.
 func (r *Restore) prepareBuckets(ctx context.Context) (map[string]*keyWriter, error) {
-	existing, err := admin.Buckets(ctx, r.engine.Client)
+	wanted := r.backup.Buckets
+	if only := r.options.Bucket; only != "" {
+		wanted = map[string]api.Bucket{cmp.Or(r.options.As, only): wanted[only]}
+	}
+	existing, err := r.engine.listBucketsBeforeCreating(ctx, wanted)
 	if err != nil {
 		return nil, err
 	}
 	writers := map[string]*keyWriter{}
+	reader := newTargetReader()
 	for _, name := range slices.Sorted(maps.Keys(r.backup.Buckets)) {
 		if r.options.Bucket != "" && name != r.options.Bucket {
 			continue
@@ -246,20 +298,14 @@ func (r *Restore) prepareBuckets(ctx context.Context) (map[string]*keyWriter, er
 		}
 
 		writer := r.engine.newKeyWriter(target, settings, &r.stats)
+		writer.reader = reader
 		writer.overwrite = r.options.Overwrite
 		writer.dryRun = r.options.DryRun
+		writer.noExpiry = r.options.NoExpiry
+		writer.ignoreReadOnly = true
 		writers[name] = writer
 	}
 	return writers, nil
-}
-
-// skippedRangesError returns the error of a restore that skipped one range for each of these files.
-func skippedRangesError(files []*backup.FileError, terms Terms) error {
-	ranges := humanize.Plural(len(files), "range")
-	if slices.ContainsFunc(files, (*backup.FileError).IsUnreadable) {
-		return withAdvice(fmt.Errorf("%s of keys could not be restored, because files cannot be read", ranges), unreadableAdvice)
-	}
-	return withAdvice(fmt.Errorf("%s of keys could not be restored, because files are damaged", ranges), "take them from an older backup, with "+terms.SelectBackup)
 }
 
 // The reasons why a bucket is skipped.
@@ -272,7 +318,7 @@ var (
 // fails with errSettingsMismatch if the restored keys would permanently behave differently than
 // before.
 func (r *Restore) prepareBucket(ctx context.Context, existing *api.Buckets, bucket string, saved api.Bucket) (api.Bucket, error) {
-	if r.options.As != "" {
+	if r.options.As != "" || r.options.NoExpiry { // a table must not expire its items either
 		copied, err := settingsForCopy(saved)
 		if err != nil {
 			return api.Bucket{}, err
@@ -287,8 +333,8 @@ func (r *Restore) prepareBucket(ctx context.Context, existing *api.Buckets, buck
 		return saved, nil
 	}
 	if !exists {
-		applied, err := r.engine.initBucketSettings(ctx, bucket, saved, "the backup")
-		if !hasCode(err, api.CodeConflict) {
+		applied, err := r.engine.initBucketSettings(ctx, admin.RestoreBucketSettings, bucket, saved, "the backup")
+		if !isBucketUsed(err) {
 			return applied, err
 		}
 		current = api.DefaultBucket // it is not listed, but has held a key, such as a deleted one

@@ -82,7 +82,7 @@ func (im *Import) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
 		return func(line []byte) (string, error) { return keyFromJSONField(line, field) }, nil
 	}
 	if partitionKey := table.Key.Names()[0]; field != partitionKey {
-		return nil, invalid(fmt.Errorf("%s is a DynamoDB table: use %s %q, which is its partition key", im.options.Bucket, im.engine.Terms.KeyField, partitionKey))
+		return nil, invalid(fmt.Errorf("bucket %s is a DynamoDB table: use %s %q, which is its partition key", im.options.Bucket, im.engine.Terms.KeyField, partitionKey))
 	}
 	return func(line []byte) (string, error) {
 		if len(line) > maxItemLine {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -14,9 +15,8 @@ import (
 	"github.com/rondodb/rondo/cluster/backup/store"
 )
 
-// UserCounts counts the users of a restore.
+// UserCounts counts the users that a restore has not created.
 type UserCounts struct {
-	Restored int // created, or would be in a dry run
 	Existing int
 	Expired  int
 	Failed   int
@@ -38,21 +38,29 @@ func (e Engine) readUsers(ctx context.Context) ([]api.User, error) {
 	return response.Users, nil
 }
 
-// restoreUsers creates the users of a backup that the cluster does not have. It never changes an
-// existing user, which could bring back a rotated password, or lock out the admin who is restoring.
-// Users that cannot be created are reported and counted, so that the keys are still restored.
-func (r *Restore) restoreUsers(ctx context.Context) error {
+// readSavedUsers returns the users in the backup. It fails if the client may not create users.
+func (r *Restore) readSavedUsers(ctx context.Context) ([]api.User, error) {
 	terms := r.engine.Terms
 	saved, err := r.reader.Users(ctx)
 	if errors.Is(err, store.ErrUnreadable) {
-		return withAdvice(err, unreadableAdvice)
+		return nil, withAdvice(err, unreadableAdvice)
 	}
 	if errors.Is(err, backup.ErrWrongIdentity) {
-		return err // the keys cannot be read either
+		return nil, err // the keys cannot be read either
 	}
 	if err != nil {
-		return withAdvice(err, fmt.Sprintf("omit %s, or choose another backup with %s; %s shows which ones have users", terms.Users, terms.SelectBackup, terms.ListBackups))
+		return nil, withAdvice(err, fmt.Sprintf("omit %s, or choose another backup with %s; %s shows which ones have users", terms.Users, terms.SelectBackup, terms.ListBackups))
 	}
+	if _, err := r.engine.readUsers(ctx); err != nil {
+		return nil, err
+	}
+	return saved, nil
+}
+
+// restoreUsers creates the saved users that the cluster does not have. It never changes an existing
+// user, which could bring back a rotated password, or lock out the admin who is restoring. Users that
+// cannot be created are reported and counted, so that the others are still restored.
+func (r *Restore) restoreUsers(ctx context.Context, saved []api.User) error {
 	current, err := r.engine.readUsers(ctx)
 	if err != nil {
 		return err
@@ -60,6 +68,13 @@ func (r *Restore) restoreUsers(ctx context.Context) error {
 	exists := map[string]bool{}
 	for _, user := range current {
 		exists[user.Name] = true
+	}
+
+	hasNewUsers := slices.ContainsFunc(saved, func(user api.User) bool { return !exists[user.Name] })
+	if hasNewUsers && r.options.Bucket != "" && !r.options.DryRun {
+		if err := r.initOtherBuckets(ctx); err != nil {
+			return err
+		}
 	}
 
 	var counts UserCounts
@@ -72,18 +87,18 @@ func (r *Restore) restoreUsers(ctx context.Context) error {
 			counts.Expired++
 			continue
 		case r.options.DryRun:
-			counts.Restored++
+			r.createdUsers = append(r.createdUsers, user.Name)
 			continue
 		}
 
 		err := r.engine.addUser(ctx, user)
 		switch {
 		case err == nil:
-			counts.Restored++
+			r.createdUsers = append(r.createdUsers, user.Name)
 		case errors.Is(err, errUserExists):
 			counts.Existing++
 		case ctx.Err() != nil || client.IsTemporary(err):
-			// The other users and the keys would fail in the same way.
+			// The other users would fail in the same way.
 			return fmt.Errorf("restore user %s: %w", user.Name, err)
 		default:
 			r.failedUsers = append(r.failedUsers, fmt.Errorf("user %s: %w", user.Name, err))
@@ -91,6 +106,27 @@ func (r *Restore) restoreUsers(ctx context.Context) error {
 		}
 	}
 	r.users = &counts
+	return nil
+}
+
+// initOtherBuckets gives the unused buckets that were not selected their saved settings. Otherwise a write
+// by a restored user would fix the defaults, and prevent a later restore. Writes do not create tables.
+func (r *Restore) initOtherBuckets(ctx context.Context) error {
+	existing, err := r.engine.listBucketsBeforeCreating(ctx, r.backup.Buckets)
+	if err != nil {
+		return err
+	}
+	current := existing.All()
+	for _, name := range slices.Sorted(maps.Keys(r.backup.Buckets)) {
+		saved := r.backup.Buckets[name]
+		if _, exists := current[name]; exists || saved.Table != nil {
+			continue
+		}
+		_, err := r.engine.initBucketSettings(ctx, admin.RestoreBucketSettings, name, saved, "the backup")
+		if err != nil && !isBucketUsed(err) { // a used bucket keeps its settings
+			return err
+		}
+	}
 	return nil
 }
 

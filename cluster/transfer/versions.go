@@ -2,8 +2,10 @@ package transfer
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
-	"reflect"
+	"fmt"
+	"math/big"
 	"slices"
 	"time"
 
@@ -15,6 +17,15 @@ func unexpiredVersions(versions []api.Value, now time.Time) []api.Value {
 	return slices.DeleteFunc(slices.Clone(versions), func(v api.Value) bool {
 		return !v.Expires.IsZero() && !v.Expires.After(now)
 	})
+}
+
+// withoutExpiry returns a copy of the versions in which none expires.
+func withoutExpiry(versions []api.Value) []api.Value {
+	versions = slices.Clone(versions)
+	for i := range versions {
+		versions[i].Expires = time.Time{}
+	}
+	return versions
 }
 
 // dataSize returns the total size of the values, in bytes.
@@ -59,13 +70,43 @@ func sameDocument(a, b []byte) bool {
 	if bytes.Equal(a, b) {
 		return true
 	}
-	var documents [2]any
+	var hashes [2]documentHash
 	for i, data := range [][]byte{a, b} {
-		d := json.NewDecoder(bytes.NewReader(data))
-		d.UseNumber()
-		if d.Decode(&documents[i]) != nil {
+		if !json.Valid(data) { // this also limits the depth
 			return false
 		}
+		d := json.NewDecoder(bytes.NewReader(data))
+		d.UseNumber()
+		hashes[i] = hashNextValue(d)
 	}
-	return reflect.DeepEqual(documents[0], documents[1])
+	return hashes[0] == hashes[1]
+}
+
+type documentHash [sha256.Size]byte
+
+// hashNextValue hashes the next value of valid JSON, so that formatting and field order do not matter.
+// Decoding it could take thirty times its size.
+func hashNextValue(d *json.Decoder) documentHash {
+	token, _ := d.Token() // cannot fail for valid JSON
+	hash := sha256.New()
+	fmt.Fprintf(hash, "%T %v", token, token)
+	switch token {
+	case json.Delim('['):
+		for d.More() {
+			element := hashNextValue(d)
+			hash.Write(element[:])
+		}
+		_, _ = d.Token() // the closing bracket
+	case json.Delim('{'):
+		var sum big.Int // of the fields' hashes, because addition is commutative
+		for d.More() {
+			name := hashNextValue(d)
+			value := hashNextValue(d)
+			field := sha256.Sum256(append(name[:], value[:]...))
+			sum.Add(&sum, new(big.Int).SetBytes(field[:]))
+		}
+		hash.Write(sum.Bytes())
+		_, _ = d.Token() // the closing brace
+	}
+	return documentHash(hash.Sum(nil))
 }

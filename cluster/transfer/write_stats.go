@@ -17,13 +17,15 @@ type WriteCounts struct {
 	Written   int64 // keys that were written, or would be in a dry run
 	Bytes     int64 // size of their values
 	Unchanged int64 // keys that already had the wanted versions
-	Skipped   int64 // keys that had different values, and were not to be overwritten
+	Skipped   int64 // keys that had different values or were deleted meanwhile, and were not to be overwritten
 	Expired   int64 // keys whose versions have all expired, by this machine's clock
 	Failed    int64 // keys that could not be written
 }
 
-// Processed returns how many keys are finished, not counting expired ones.
-func (c WriteCounts) Processed() int64 { return c.Written + c.Unchanged + c.Skipped + c.Failed }
+// Processed returns how many keys are finished.
+func (c WriteCounts) Processed() int64 {
+	return c.Written + c.Unchanged + c.Skipped + c.Expired + c.Failed
+}
 
 // writeStats collects WriteCounts. Several keyWriters may share it.
 type writeStats struct {
