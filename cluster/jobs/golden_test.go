@@ -40,11 +40,30 @@ func TestGoldenSamples(t *testing.T) {
 		},
 		IdempotencyKey: "key",
 		RequestedID:    api.LatestBackup,
-		Newest:         backupID,
 	}
-	golden.Check(t, golden.JSON("state", state{
-		Jobs:               []*record{running, interrupted},
-		IncompleteRestores: []restoreScope{{Backup: backupID, Bucket: "carts", Prefix: "p"}},
-		MayFollow:          backupID,
-	}))
+	deletion := record{
+		Job:           api.Job{ID: "c", Kind: api.JobDeletion, State: api.JobRunning, Started: started, Backup: backupID},
+		RequestedID:   backupID,
+		ForceDeletion: true,
+	}
+	golden.Check(t,
+		golden.JSON("state", state{
+			Jobs:               []*record{running, interrupted},
+			IncompleteRestores: []restoreScope{{Backup: backupID, Bucket: "carts", Prefix: "p"}},
+		}),
+		golden.JSON("deletion", deletion),
+		golden.JSON("state of the location", state{
+			Location: locationState{
+				Name:          "/backups",
+				NewestID:      backupID,
+				NewestMark:    7,
+				LostID:        "2026-12-23T02:00:00Z",
+				LostAt:        started,
+				Damaged:       2,
+				NewestDamaged: "2026-12-22T02:00:00Z",
+				NotOwner:      "why",
+			},
+			Inspection: inspection{Number: 9, Epoch: 1},
+		}),
+	)
 }

@@ -33,7 +33,7 @@ func TestScheduleWithWrongClocks(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			nodes := []*schedule{{interval: time.Hour, opened: began}, {interval: time.Hour, opened: began}}
+			nodes := []*schedule{{interval: time.Hour, founded: began}, {interval: time.Hour, founded: began}}
 			s := &state{}
 			count := 0
 			for ; time.Since(began) < 630*time.Minute; time.Sleep(time.Minute) {
@@ -56,6 +56,43 @@ func TestScheduleWithWrongClocks(t *testing.T) {
 	}
 }
 
+func TestScheduleKeepsTimeOfDay(t *testing.T) {
+	for interval, want := range map[time.Duration][]string{
+		8 * time.Hour:      {"Sat 02:30", "Sat 10:30", "Sat 18:30", "Sun 02:30"},
+		24 * time.Hour:     {"Sat 18:30", "Sun 18:30"},
+		7 * 24 * time.Hour: {"Mon 18:30", "Mon 18:30"},
+	} {
+		synctest.Test(t, func(t *testing.T) { // begins on a Saturday at midnight
+			offset, err := ParseOffset("18:30", interval)
+			require.NoError(t, err)
+			node := schedule{interval: interval, offset: offset, founded: time.Now()}
+			s := &state{}
+			var starts []string
+			for ; len(starts) < len(want); time.Sleep(time.Minute) {
+				now := time.Now().UTC()
+				if node.isDue(s, now) {
+					starts = append(starts, now.Format("Mon 15:04"))
+					job := api.Job{ID: now.String(), Kind: api.JobBackup, State: api.JobSucceeded, Scheduled: true, Started: now}
+					require.NoError(t, s.add(&record{Job: job}))
+				}
+			}
+			assert.Equal(t, want, starts, interval)
+		})
+	}
+}
+
+func TestFirstBackupIsDueAfterTheFoundingPeriod(t *testing.T) {
+	noon := time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
+	isDue := func(founded time.Time) bool {
+		node := schedule{interval: 24 * time.Hour, offset: 3 * time.Hour, founded: founded}
+		return node.isDue(&state{}, noon)
+	}
+	assert.False(t, isDue(noon.Add(-8*time.Hour)), "founded after today's backup time")
+	assert.True(t, isDue(noon.Add(-10*time.Hour)), "founded before it")
+	assert.True(t, isDue(time.Time{}), "no founding record")
+	assert.True(t, isDue(noon.AddDate(1, 0, 0)), "the founder's clock was wrong")
+}
+
 func TestScheduleRestsAfterLongBackups(t *testing.T) {
 	for name, c := range map[string]struct {
 		consistent bool
@@ -66,6 +103,7 @@ func TestScheduleRestsAfterLongBackups(t *testing.T) {
 		"ordinary":                 {false, 70 * time.Minute, api.JobSucceeded, 0},
 		"failed":                   {false, 20 * time.Minute, api.JobFailed, retryDelay},
 		"consistent":               {true, 70 * time.Minute, api.JobSucceeded, 30 * time.Minute},
+		"consistent and failed":    {true, time.Minute, api.JobFailed, retryDelay},
 		"consistent and cancelled": {true, 70 * time.Minute, api.JobCancelled, 30 * time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -110,11 +148,10 @@ func TestHungOperationsTimeOutAndAreLimited(t *testing.T) {
 	})
 }
 
-func TestBackupProblemDoesNotAdviseAFinishedRestore(t *testing.T) {
-	s := &state{}
-	require.NoError(t, s.add(&record{Job: api.Job{ID: "b1", Kind: api.JobBackup, State: api.JobFailed, Error: "restore it"}}))
-	assert.Equal(t, "The last backup job failed: restore it.", s.backupProblem())
-
-	require.NoError(t, s.add(&record{Job: api.Job{ID: "r1", Kind: api.JobRestore, State: api.JobSucceeded}}))
-	assert.Equal(t, "The last backup job, b1, failed before a restore: start another with POST /v1/backups.", s.backupProblem())
+func TestOtherJobsDoNotDisplaceAFailedBackup(t *testing.T) {
+	s := &state{Jobs: []*record{{Job: api.Job{Kind: api.JobBackup, State: api.JobFailed, Error: "full"}}}}
+	for range 2 * keptJobs {
+		assert.NoError(t, s.add(&record{Job: api.Job{Kind: api.JobDeletion, State: api.JobSucceeded}}))
+	}
+	assert.Equal(t, "The last backup job failed: full.", s.backupProblem())
 }

@@ -121,7 +121,7 @@ func (r *runner) checkShared(ctx context.Context) error {
 		r.warn(fmt.Sprintf("cannot remove the test files in %s/: %v", probeDir, err))
 	}
 	if len(lacking) > 0 {
-		return fmt.Errorf("the nodes do not share %s: %s cannot see a file that %s wrote there; give all nodes the same --backup-to, in S3 or on a shared volume", m.config.Location, humanize.AndList(lacking), m.config.Name)
+		return fmt.Errorf("the nodes do not share %s: %s cannot see a file that %s wrote there; give all nodes the same --backup-to (RONDO_BACKUP_TO), in S3 or on a shared volume", m.config.Location, humanize.AndList(lacking), m.config.Name)
 	}
 	return nil
 }

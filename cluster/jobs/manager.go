@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/cluster/lineage"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
@@ -39,11 +41,15 @@ type Settings struct {
 	Location     string           // for messages
 	Store        store.Store      // nil if the node has no location; it then runs no jobs
 	Interval     time.Duration    // of scheduled backups; not positive if there are none
+	Offset       time.Duration    // of the schedule from midnight UTC; see ParseOffset
 	Consistent   bool             // whether scheduled backups pause writes
+	MaxPause     string           // for those, as in api.BackupRequest
 	Keep         backup.Retention // nil keeps all backups
 	Users        bool             // whether backups include the users
 	Recipients   backup.Recipients
 	IdentityFile string // read by each restore of an encrypted backup; "" if there is none
+
+	MinScrubBytes int64 // see backup.LocationOptions; it has no flag
 }
 
 // Node is the local node.
@@ -52,8 +58,8 @@ type Node interface {
 	Layout() *ring.Layout
 	// Ready reports whether the node serves requests, and is not shutting down.
 	Ready() (ready bool, reason string)
-	// ReadOnlyReason returns "" if writes are allowed.
-	ReadOnlyReason() string
+	// PauseReason returns "" unless a consistent backup has paused writes.
+	PauseReason() string
 }
 
 // Agreement changes the layout by consensus; see topology.Manager.
@@ -69,6 +75,7 @@ type Config struct {
 	Name      string // of this node
 	Node      Node
 	Agreement Agreement
+	Lineage   *lineage.Service
 	RPC       *rpc.Mux
 	Nodes     func() []rpc.Node // all nodes of the cluster
 	Logger    *slog.Logger
@@ -91,6 +98,8 @@ type Manager struct {
 	wake     pacing.Signal
 	runner   atomic.Pointer[runner] // nil unless this node is running a job
 
+	accessProblem atomic.Pointer[string] // see AccessProblem; nil before the first check
+
 	// Only Run uses these.
 	schedule  schedule
 	lastLease lease     // of the active job
@@ -103,7 +112,7 @@ func New(config Config) *Manager {
 		config:   config,
 		id:       rand.Text(),
 		wake:     pacing.NewSignal(),
-		schedule: schedule{interval: config.Interval, opened: config.Now()},
+		schedule: schedule{interval: config.Interval, offset: config.Offset},
 	}
 	if config.Store != nil {
 		m.location = newGuardedStore(config.Store)
@@ -113,8 +122,16 @@ func New(config Config) *Manager {
 	return m
 }
 
-// Run runs this node's jobs, takes over abandoned ones and starts scheduled backups, until ctx ends.
+// Run runs this node's jobs, takes over abandoned ones, starts scheduled backups and inspects the location,
+// until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
+	var inspector sync.WaitGroup
+	defer inspector.Wait()
+	if m.location != nil {
+		inspector.Go(func() { m.inspectRegularly(ctx) })
+		inspector.Go(func() { m.checkAccessRegularly(ctx) })
+	}
+
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	wasFailing := false
@@ -136,13 +153,15 @@ func (m *Manager) Run(ctx context.Context) {
 
 // step does what the current state asks of this node. If that is to run a job, it blocks until the end.
 func (m *Manager) step(ctx context.Context) error {
-	if ready, _ := m.config.Node.Ready(); !ready {
+	layout := m.config.Node.Layout()
+	if ready, _ := m.config.Node.Ready(); !ready || layout == nil {
 		return nil
 	}
 	s, err := m.state()
 	if err != nil {
 		return err
 	}
+	m.schedule.founded = layout.Founding().Time
 	if m.schedule.isDue(s, m.now()) {
 		return m.startScheduled(ctx)
 	}
@@ -167,10 +186,15 @@ func (m *Manager) step(ctx context.Context) error {
 func (m *Manager) startScheduled(ctx context.Context) error {
 	job := m.newRecord(api.JobBackup, Caller{})
 	job.Scheduled = true
-	job.BackupRequest.Consistent = m.config.Consistent
 	return m.change(ctx, func(s *state) error {
 		if !m.schedule.isDue(s, job.Started) {
 			return errUnchanged // another node was first
+		}
+		job.BackupRequest = api.BackupRequest{}
+		// A retry is an ordinary backup. A consistent one would pause writes again, and would fail forever
+		// if it cannot read all keys within its limit. The next one can then be incremental.
+		if m.config.Consistent && !s.needsRetry() {
+			job.BackupRequest = api.BackupRequest{Consistent: true, MaxPause: m.config.MaxPause}
 		}
 		return s.add(job)
 	})

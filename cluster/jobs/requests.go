@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -38,30 +40,42 @@ func (m *Manager) Backups(ctx context.Context) (api.Backups, error) {
 	listing := api.Backups{
 		Location:  m.config.Location,
 		IntervalS: m.Interval().Seconds(),
+		Time:      m.config.timeOfDay(),
 		Keep:      m.config.Keep.String(),
 		Backups:   []api.Backup{},
 	}
+	lineage, err := m.config.Lineage.Current()
+	if err != nil {
+		return api.Backups{}, err
+	}
+	overview, err := backup.ReadOverview(ctx, m.location)
+	if err != nil {
+		return api.Backups{}, m.locationError(err)
+	}
 	catalog, err := backup.ReadPartialCatalog(ctx, m.location, func(b *backup.Backup) bool {
-		summary := b.Summary()
-		summary.OtherCluster = b.Cluster != m.config.Node.Layout().ClusterIDHash()
+		summary := overview.Describe(b)
+		summary.OtherCluster = !b.BelongsTo(lineage)
 		listing.Backups = append(listing.Backups, summary)
 		return false
 	})
 	if errors.Is(err, context.DeadlineExceeded) && len(listing.Backups) > 0 {
-		err = fmt.Errorf(`the time was up after %s: add timeout=60s, or use "rondo backup list"; --backup-keep limits their number`, humanize.Plural(len(listing.Backups), "backup"))
+		err = fmt.Errorf("the time was up after %s: use GET /v1/backups?timeout=60s (rondo backup list); --backup-keep (RONDO_BACKUP_KEEP) limits their number", humanize.Plural(len(listing.Backups), "backup"))
 	}
 	if err != nil {
 		return api.Backups{}, m.locationError(err)
 	}
-	for _, err := range catalog.ManifestErrors() {
-		listing.Warnings = append(listing.Warnings, err.Error())
+	for _, entry := range catalog {
+		if entry.Err != nil {
+			listing.Unusable = append(listing.Unusable, entry.ID())
+			listing.Warnings = append(listing.Warnings, fmt.Sprintf("the backup of %s cannot be used: %v", entry.ID(), entry.Err))
+		}
 	}
 	return listing, nil
 }
 
 func (m *Manager) requireLocation() error {
 	if m.location == nil {
-		return request.Reject(api.CodeConflict, "%s has no backup location: start the nodes with --backup-to", m.config.Name)
+		return request.Reject(api.CodeConflict, "%s has no backup location: start the nodes with --backup-to (RONDO_BACKUP_TO)", m.config.Name)
 	}
 	return nil
 }
@@ -85,12 +99,8 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 	if err := m.requireLocation(); err != nil {
 		return api.Job{}, err
 	}
-	catalog, err := backup.ReadCatalogFor(ctx, m.location, id)
-	if err != nil {
-		return api.Job{}, m.locationError(err)
-	}
 	// Whatever can be checked now is refused without a job.
-	_, chosen, err := m.prepareRestore(transfer.Engine{Terms: transfer.APITerms}, catalog, id, options)
+	_, chosen, err := m.prepareRestore(ctx, transfer.Engine{Terms: transfer.APITerms}, id, options)
 	if err != nil {
 		return api.Job{}, err
 	}
@@ -100,8 +110,54 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 	job.RequestedID = id
 	job.Backup = chosen.Name()
 	job.Warnings = chosen.Warnings()
-	job.Newest = catalog.LastIntact().Name()
 	return m.start(ctx, job)
+}
+
+// StartDeletion starts to delete the backup with an ID on this node. force allows that in the location of
+// another cluster.
+func (m *Manager) StartDeletion(ctx context.Context, caller Caller, id string, force bool) (api.Job, error) {
+	if err := m.requireLocation(); err != nil {
+		return api.Job{}, err
+	}
+	job := m.newRecord(api.JobDeletion, caller)
+	job.RequestedID = id
+	job.Backup = id
+	job.ForceDeletion = force
+
+	overview, err := backup.ReadOverview(ctx, m.location)
+	if err != nil {
+		return api.Job{}, m.locationError(err)
+	}
+	s, err := m.state()
+	if err != nil {
+		return api.Job{}, err
+	}
+	isRepeated := s.newest(job.hasSameKey) != nil
+	if !overview.Has(id) && !overview.HasLost(id) && !isRepeated {
+		return api.Job{}, request.Reject(api.CodeBackupNotFound, "there is no backup %.40q: use an ID from GET /v1/backups", id)
+	}
+	return m.start(ctx, job)
+}
+
+// KeepBackup protects a backup until a time; see transfer.Engine.KeepBackup. It is not a job, so it also
+// works while one is running.
+func (m *Manager) KeepBackup(ctx context.Context, id string, until time.Time, force bool) error {
+	if err := m.requireLocation(); err != nil {
+		return err
+	}
+	engine := transfer.Engine{Client: m.config.Client(), Terms: transfer.APITerms}
+	err := engine.KeepBackup(ctx, m.location, id, until, force)
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, new(*transfer.Error)):
+		return refusal(err)
+	}
+	return &request.Error{
+		Code:    api.CodeBackupLocationUnavailable,
+		Outcome: api.Unknown,
+		Detail:  fmt.Sprintf("%s cannot change %s: %v; if it is full, delete another backup first", m.config.Name, m.config.Location, err),
+	}
 }
 
 // start records a requested job, unless an earlier copy of the request has done so.
@@ -135,8 +191,8 @@ func (m *Manager) checkCanRun(job *record) error {
 		return request.Reject(api.CodeNotReady, "%s", reason)
 	}
 	writes := job.Kind == api.JobRestore && !job.RestoreRequest.DryRun
-	if reason := m.config.Node.ReadOnlyReason(); writes && reason != "" {
-		return request.Reject(api.CodeReadOnly, "a restore must write, and the cluster is read-only: %s", reason)
+	if reason := m.config.Node.PauseReason(); writes && reason != "" {
+		return request.Reject(api.CodeReadOnly, "a restore cannot start now: %s", reason)
 	}
 	return nil
 }
@@ -225,23 +281,39 @@ func (m *Manager) handleProgress(_ context.Context, _ ring.NodeID, id string) (a
 
 // Status summarizes the cluster's jobs for monitoring.
 type Status struct {
-	Running api.JobKind // "" if no job is running
-	Problem string      // a sentence that says why backups are not being made; "" if they are
+	Running   api.JobKind // "" if no job is running
+	IsFailing bool        // whether backups are failing or suspended
+	HasLost   bool        // whether backups have vanished from the location
+	Damaged   int         // number of damaged backups
+	Message   string      // sentences about the last three; "" if all is well
 }
 
 // Status returns the status without contacting other nodes.
 func (m *Manager) Status() Status {
 	s, err := m.state()
 	if err != nil {
-		return Status{Problem: fmt.Sprintf("Backups cannot run: %v.", err)}
+		return Status{IsFailing: true, Message: fmt.Sprintf("Backups cannot run: %v.", err)}
 	}
 	var status Status
 	if job := s.active(); job != nil {
 		status.Running = job.Kind
 	}
-	if m.location != nil { // otherwise the last failure would outlast the removal of --backup-to
-		status.Problem = s.backupProblem()
+	if m.location == nil {
+		return status // or the last failure would outlast the removal of --backup-to
 	}
+
+	failure := s.backupProblem()
+	if s.Location.NotOwner != "" && (failure != "" || m.Interval() > 0) {
+		failure = fmt.Sprintf("Backups are suspended, because %s; %s.", s.Location.NotOwner, transfer.APITerms.TakeoverAdvice())
+	}
+	sentences := s.Location.problems()
+	if failure != "" {
+		status.IsFailing = true
+		sentences = slices.Insert(sentences, 0, failure)
+	}
+	status.HasLost = s.Location.lostBackup() != ""
+	status.Damaged = s.Location.Damaged
+	status.Message = strings.Join(sentences, " ")
 	return status
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/internal/pacing"
 )
@@ -21,6 +22,7 @@ const (
 	// Records are part of the layout, so their messages are limited. The runner logs all warnings.
 	maxMessages     = 10
 	maxMessageBytes = 600
+	maxUserNames    = 100
 )
 
 var errLeaseLost = errors.New("another node has taken over the job")
@@ -28,7 +30,7 @@ var errLeaseLost = errors.New("another node has taken over the job")
 // runner is one attempt at a job.
 type runner struct {
 	manager *Manager
-	job     api.Job // as it was at the start
+	job     record // as it was at the start
 
 	mu       sync.Mutex
 	measure  func() api.JobProgress // nil until the work has begun
@@ -37,15 +39,16 @@ type runner struct {
 
 // result is what the work of a runner has achieved.
 type result struct {
-	backup   string // ID of the backup that was completed
-	pruned   int
-	failures []string
-	err      error
+	backup       *backup.Backup // the backup that was completed, or nil
+	pruned       backup.PruneResult
+	failures     []string
+	createdUsers []string
+	err          error
 }
 
 // run runs a job whose lease this node holds, and records the result.
 func (m *Manager) run(ctx context.Context, job *record) error {
-	r := &runner{manager: m, job: job.Job}
+	r := &runner{manager: m, job: *job}
 	// The lease may be old, because this process could have been paused since it was granted.
 	renewed := time.Now()
 	if err := r.renew(ctx); err != nil {
@@ -64,6 +67,7 @@ func (m *Manager) run(ctx context.Context, job *record) error {
 	keeper.Wait()
 
 	return r.finish(ctx, func(s *state, job *record) {
+		job.CreatedUsers = abridgeTo(maxUserNames, outcome.createdUsers)
 		switch {
 		case !wasStopped:
 			r.recordResult(s, job, outcome)
@@ -160,10 +164,12 @@ func (r *runner) finish(ctx context.Context, modify func(*state, *record)) error
 }
 
 func (r *runner) recordResult(s *state, job *record, outcome result) {
-	if outcome.backup != "" {
-		job.Backup = outcome.backup
+	if outcome.backup != nil {
+		job.Backup = outcome.backup.Name()
+		s.Location.recordBackup(r.manager.config.Location, outcome.backup, job.BackupRequest.Force)
 	}
-	job.Progress.Pruned = outcome.pruned
+	job.Progress.Pruned = outcome.pruned.Backups
+	job.Progress.FreedBytes = outcome.pruned.Bytes
 	job.Failures = abridge(outcome.failures)
 	final := api.JobSucceeded
 	if outcome.err != nil {
@@ -214,9 +220,11 @@ func describe(err error) string {
 }
 
 // abridge returns a copy of messages that is small enough for a record.
-func abridge(messages []string) (short []string) {
+func abridge(messages []string) []string { return abridgeTo(maxMessages, messages) }
+
+func abridgeTo(limit int, messages []string) (short []string) {
 	for i, message := range messages {
-		if i == maxMessages {
+		if i == limit {
 			return append(short, fmt.Sprintf("and %d more", len(messages)-i))
 		}
 		short = append(short, truncate(message))

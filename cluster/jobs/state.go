@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -23,9 +24,8 @@ type state struct {
 	// IncompleteRestores suspend backups, because the newest backup would hold half-restored data.
 	IncompleteRestores []restoreScope `json:"incomplete_restores,omitempty"`
 
-	// MayFollow is the record.Newest of the last successful restore of all buckets. This cluster's
-	// backups may follow that backup even if it is from another cluster.
-	MayFollow string `json:"may_follow,omitempty"`
+	Location   locationState `json:"location,omitzero"`
+	Inspection inspection    `json:"inspection,omitzero"`
 }
 
 // record is a job with the fields that clients do not see.
@@ -33,9 +33,11 @@ type record struct {
 	api.Job
 	IdempotencyKey string `json:"idempotency_key,omitempty"`
 
-	// For a restore.
-	RequestedID string `json:"requested_id,omitempty"` // Backup, or api.LatestBackup
-	Newest      string `json:"newest,omitempty"`       // ID of the newest backup at that time
+	// RequestedID is the backup that the request for a restore or a deletion has named. It may be
+	// api.LatestBackup.
+	RequestedID string `json:"requested_id,omitempty"`
+	// ForceDeletion deletes the backup even if the location belongs to another cluster, or has lost backups.
+	ForceDeletion bool `json:"force_deletion,omitempty"`
 
 	Lease lease `json:"lease,omitzero"` // zero once the job has ended
 }
@@ -45,7 +47,8 @@ func (r *record) hasSameKey(other *record) bool {
 }
 
 func (r *record) hasSameRequest(other *record) bool {
-	return r.RequestedID == other.RequestedID && r.BackupRequest == other.BackupRequest && r.RestoreRequest == other.RestoreRequest
+	hasSameTarget := r.Kind == other.Kind && r.RequestedID == other.RequestedID && r.ForceDeletion == other.ForceDeletion
+	return hasSameTarget && r.BackupRequest == other.BackupRequest && r.RestoreRequest == other.RestoreRequest
 }
 
 // lease names the runner of a job. No two leases are equal.
@@ -105,10 +108,11 @@ func (s *state) add(job *record) error {
 		return request.Reject(api.CodeConflict, "a %s is already running: wait for it with GET /v1/jobs/%s?wait=1m, or cancel it with DELETE", active.Kind, active.ID)
 	}
 	s.Jobs = slices.Insert(s.Jobs, 0, job)
+	lastBackup := s.lastBackup() // health reports its failure until another backup has ended
 	counts := map[bool]int{}
 	s.Jobs = slices.DeleteFunc(s.Jobs, func(job *record) bool {
 		counts[job.Scheduled]++
-		return counts[job.Scheduled] > keptJobs
+		return counts[job.Scheduled] > keptJobs && job != lastBackup
 	})
 	return nil
 }
@@ -120,7 +124,7 @@ func (s *state) end(job *record, final api.JobState, now time.Time) {
 	job.Lease = lease{}
 	if job.Kind == api.JobRestore {
 		s.recordRestore(job)
-	} else if final == api.JobSucceeded {
+	} else if job.Kind == api.JobBackup && final == api.JobSucceeded {
 		s.IncompleteRestores = nil // if there were any, the backup was forced
 	}
 }
@@ -138,13 +142,8 @@ func (s *state) recordRestore(job *record) {
 	s.IncompleteRestores = slices.DeleteFunc(s.IncompleteRestores, scope.covers)
 	if job.State != api.JobSucceeded {
 		s.IncompleteRestores = append(s.IncompleteRestores, scope)
-	} else if options.Bucket == "" {
-		s.MayFollow = job.Newest
 	}
 }
-
-// forceAdvice ends the errors that api.BackupRequest.Force overrides.
-const forceAdvice = `or accept the current data with POST /v1/backups and the body {"force":true}`
 
 // checkRestoresComplete returns an error while an incomplete restore suspends backups.
 func (s *state) checkRestoresComplete() error {
@@ -156,7 +155,7 @@ func (s *state) checkRestoresComplete() error {
 	if scope.Bucket != "" {
 		keys = "bucket " + scope.Bucket
 	}
-	return fmt.Errorf("the restore of %s from the backup %s is incomplete: repeat it, %s", keys, scope.Backup, forceAdvice)
+	return fmt.Errorf("the restore of %s from the backup %s is incomplete: repeat it, or accept the current data with %s, which also takes the location over if it belongs to another cluster", keys, scope.Backup, transfer.APITerms.ForceBackup)
 }
 
 // lastBackup returns the newest backup job that has ended without being cancelled, or nil.
@@ -172,19 +171,11 @@ func (s *state) backupProblem() string {
 		return fmt.Sprintf("Backups are suspended, because %v.", err)
 	}
 	last := s.lastBackup()
-	if last == nil || last.State == api.JobSucceeded {
+	if last == nil {
 		return ""
 	}
-	if s.wasRestoredAfter(last) { // the error may advise that very restore
-		return fmt.Sprintf("The last backup job, %s, failed before a restore: start another with POST /v1/backups.", last.ID)
+	if last.State == api.JobSucceeded {
+		return s.consistencyProblem(last)
 	}
 	return fmt.Sprintf("The last backup job failed: %s.", last.Error)
-}
-
-// wasRestoredAfter reports whether a restore of all buckets has succeeded since a job.
-func (s *state) wasRestoredAfter(earlier *record) bool {
-	later := s.Jobs[:slices.Index(s.Jobs, earlier)]
-	return slices.ContainsFunc(later, func(job *record) bool {
-		return job.Kind == api.JobRestore && job.State == api.JobSucceeded && job.RestoreRequest.Bucket == "" && !job.RestoreRequest.DryRun
-	})
 }

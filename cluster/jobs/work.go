@@ -17,9 +17,12 @@ import (
 // work does the job, until it is done or ctx ends.
 func (r *runner) work(ctx context.Context) result {
 	config := &r.manager.config
-	engine := transfer.Engine{Client: config.Client(), Terms: transfer.APITerms, Warn: r.warn, Note: r.warn, Pace: config.Pace}
-	if r.job.Kind == api.JobRestore {
+	engine := transfer.Engine{Client: config.Client(), Terms: transfer.APITerms, IsJob: true, InNode: true, Warn: r.warn, Note: r.warn, Pace: config.Pace}
+	switch r.job.Kind {
+	case api.JobRestore:
 		return r.restore(ctx, engine)
+	case api.JobDeletion:
+		return r.deleteBackup(ctx, engine)
 	}
 	return r.backUp(ctx, engine)
 }
@@ -34,49 +37,82 @@ func (r *runner) backUp(ctx context.Context, engine transfer.Engine) result {
 	if err := s.checkRestoresComplete(); err != nil && !options.Force {
 		return result{err: err}
 	}
-	if err := r.checkShared(ctx); err != nil {
-		return result{err: err}
+	var keepUntil time.Time
+	if options.KeepUntil != "" {
+		keepUntil, err = time.Parse(time.RFC3339, options.KeepUntil)
+		if err != nil {
+			return result{err: err}
+		}
 	}
 
+	maxPause, err := options.PauseLimit()
+	if err != nil {
+		return result{err: err}
+	}
+	if r.job.Scheduled && m.config.Consistent && !options.Consistent {
+		r.warn("this is an ordinary backup, because the scheduled one before it failed")
+	}
+
+	engine.MinScrubBytes = m.config.MinScrubBytes
 	operation := engine.NewBackup(m.location, transfer.BackupOptions{
-		Keep:       m.config.Keep,
-		Recipients: m.config.Recipients,
-		Users:      m.config.Users,
-		Consistent: options.Consistent,
-		CheckOtherCluster: func(newest *backup.Backup) error {
-			if options.Force || newest.Name() == s.MayFollow {
-				return nil
-			}
-			return fmt.Errorf("the newest backup in %s is from another cluster, or from this one before it was rebuilt: restore it with POST /v1/backups/latest/restore, choose another --backup-to, %s", m.config.Location, forceAdvice)
-		},
+		Keep:          m.config.Keep,
+		Recipients:    m.config.Recipients,
+		Users:         m.config.Users,
+		Consistent:    options.Consistent,
+		MaxPause:      maxPause,
+		KeepUntil:     keepUntil,
+		Force:         options.Force,
+		MayPrune:      r.mayPrune,
+		CheckLocation: r.checkShared,
 	})
 	r.trackProgress(func() api.JobProgress {
 		progress := operation.Progress()
-		return api.JobProgress{Keys: progress.Keys, Bytes: progress.Bytes, StoredBytes: progress.WrittenBytes}
+		return api.JobProgress{Keys: progress.Keys, Bytes: progress.Bytes, StoredBytes: progress.WrittenBytes, VerifiedBytes: progress.VerifiedBytes}
 	})
 	done, err := operation.Run(ctx)
+	if done.Backup != nil || operation.Progress() != (transfer.BackupProgress{}) { // otherwise the location may hang
+		r.updateLocationHealth(ctx)
+	}
 	if done.Backup == nil {
-		return result{err: err}
+		return result{pruned: done.Pruned, err: err}
 	}
 	if err != nil { // the next backup prunes again
 		r.warn(describe(err))
 	}
-	return result{backup: done.Backup.Name(), pruned: done.Pruned.Backups}
+	return result{backup: done.Backup, pruned: done.Pruned}
+}
+
+func (r *runner) deleteBackup(ctx context.Context, engine transfer.Engine) result {
+	// A deletion removes all files without a manifest, as pruning does; see mayPrune.
+	location, err := r.observeLocation(ctx)
+	if err != nil {
+		return result{err: err}
+	}
+	if location.LostID != "" && !r.job.ForceDeletion {
+		return result{err: fmt.Errorf("the location has lost the backup %s, and a deletion would also remove what is left of that: put its files back first, or add %s", location.LostID, engine.Terms.Force)}
+	}
+
+	defer r.updateLocationHealth(ctx)
+	deleted, err := engine.DeleteBackup(ctx, r.manager.location, r.job.Backup, r.job.ForceDeletion)
+	return result{pruned: deleted, err: err}
 }
 
 func (r *runner) restore(ctx context.Context, engine transfer.Engine) result {
 	options := r.job.RestoreRequest
-	catalog, err := backup.ReadCatalogFor(ctx, r.manager.location, r.job.Backup)
-	if err != nil {
-		return result{err: err}
-	}
-	operation, chosen, err := r.manager.prepareRestore(engine, catalog, r.job.Backup, options)
+	operation, chosen, err := r.manager.prepareRestore(ctx, engine, r.job.Backup, options)
 	if err != nil {
 		return result{err: err}
 	}
 	r.trackProgress(func() api.JobProgress {
 		keys := operation.Progress()
-		progress := api.JobProgress{Keys: keys.Processed(), Restored: keys.Written, Skipped: keys.Skipped, Failed: keys.Failed}
+		progress := api.JobProgress{
+			Keys:      keys.Processed(),
+			Restored:  keys.Written,
+			Skipped:   keys.Skipped,
+			Unchanged: keys.Unchanged,
+			Expired:   keys.Expired,
+			Failed:    keys.Failed,
+		}
 		if options.Bucket == "" {
 			progress.TotalKeys = chosen.Keys
 		}
@@ -87,7 +123,13 @@ func (r *runner) restore(ctx context.Context, engine transfer.Engine) result {
 	if done.Keys.Skipped > 0 {
 		r.warn(fmt.Sprintf(`skipped %s with different values; use "overwrite":true to revert them`, humanize.Plural(done.Keys.Skipped, "key")))
 	}
-	outcome := result{err: err}
+	if done.Keys.Expired > 0 {
+		r.warn(fmt.Sprintf(`skipped %s with expired values; use "no_expiry":true to restore them`, humanize.Plural(done.Keys.Expired, "key")))
+	}
+	for _, name := range done.CreatedUsers {
+		r.manager.config.Logger.Info("job has restored a user", "job", r.job.ID, "user", name, "dry_run", options.DryRun)
+	}
+	outcome := result{createdUsers: done.CreatedUsers, err: err}
 	for _, failure := range done.Failures {
 		outcome.failures = append(outcome.failures, failure.Error())
 	}
@@ -95,26 +137,37 @@ func (r *runner) restore(ctx context.Context, engine transfer.Engine) result {
 }
 
 // prepareRestore finds the backup with an ID, and checks that it can be restored with the options.
-func (m *Manager) prepareRestore(engine transfer.Engine, catalog backup.Catalog, id string, options api.RestoreRequest) (*transfer.Restore, *backup.Backup, error) {
+func (m *Manager) prepareRestore(ctx context.Context, engine transfer.Engine, id string, options api.RestoreRequest) (*transfer.Restore, *backup.Backup, error) {
+	lineage, err := m.config.Lineage.Current()
+	if err != nil {
+		return nil, nil, err
+	}
+	catalog, err := backup.ReadCatalogFor(ctx, m.location, id, lineage)
+	if err != nil {
+		return nil, nil, m.locationError(err)
+	}
 	var at time.Time
 	if id != api.LatestBackup {
 		// A mistyped ID must not select an older backup, as a time would.
-		i := slices.IndexFunc(catalog, func(entry backup.CatalogEntry) bool { return entry.Ended.Format(time.RFC3339) == id })
+		i := slices.IndexFunc(catalog, func(entry backup.CatalogEntry) bool { return entry.ID() == id })
 		if i < 0 {
 			return nil, nil, request.Reject(api.CodeBackupNotFound, "there is no backup %.40q: use latest, or an ID from GET /v1/backups", id)
 		}
 		at = catalog[i].Ended
 	}
-	chosen, err := engine.ChooseBackup(catalog, at)
+	chosen, err := engine.ChooseBackup(catalog, lineage, at)
 	if err != nil {
 		return nil, nil, refusal(err)
+	}
+	if m.config.Recipients.Encrypts() && !chosen.Encrypted && !options.AllowUnencrypted {
+		return nil, nil, request.Reject(api.CodeConflict, `the backup of %s is not encrypted, although the nodes encrypt theirs, so anyone who can write to the location could have made it: if you trust it, restore with "allow_unencrypted":true`, chosen.Name())
 	}
 
 	var identities backup.Identities
 	if chosen.Encrypted {
 		identities, err = backup.ReadIdentities(m.config.IdentityFile)
 		if err != nil {
-			return nil, nil, refusal(fmt.Errorf("--backup-identity-file of %s: %w", m.config.Name, err))
+			return nil, nil, refusal(fmt.Errorf("--backup-identity-file (RONDO_BACKUP_IDENTITY_FILE) of %s: %w; the backup is encrypted, so put its private key there", m.config.Name, err))
 		}
 	}
 	operation, err := engine.NewRestore(m.location, chosen, transfer.RestoreOptions{RestoreRequest: options, Identities: identities})
@@ -124,7 +177,7 @@ func (m *Manager) prepareRestore(engine transfer.Engine, catalog backup.Catalog,
 	return operation, chosen, nil
 }
 
-// refusal converts the reason why a restore cannot start into an error for the client.
+// refusal converts the reason why a request about a backup has failed into an error for the client.
 func refusal(err error) error {
 	code := api.CodeConflict
 	failure, isClassified := errors.AsType[*transfer.Error](err)
