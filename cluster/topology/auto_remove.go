@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -31,6 +32,9 @@ const (
 	minReviewInterval = 10 * time.Second
 	maxReviewInterval = time.Minute
 
+	// restartAllowance is how long a stopped node may stay away before the log warns of its removal.
+	restartAllowance = 5 * time.Minute
+
 	// noticeLifetime is how long an announcement is shown if no other one follows.
 	noticeLifetime = 3 * maxReviewInterval
 
@@ -44,6 +48,8 @@ const (
 type autoRemover struct {
 	manager *Manager
 	config  *Config
+
+	warningWithheld atomic.Bool // the last notice was not logged; see looksLikeRestart
 
 	// mu guards the fields below. It is never held during calls to the manager.
 	mu sync.Mutex
@@ -280,13 +286,31 @@ func (r *autoRemover) recordRemovalNotice(notice removalNotice) {
 	r.mu.Unlock()
 
 	removal := r.status()
+	restarting := r.looksLikeRestart(notice)
+	wasWithheld := r.warningWithheld.Swap(restarting)
 	switch {
-	case repeated || removal == nil:
+	case removal == nil || restarting:
+	case repeated && !wasWithheld:
 	case removal.RemainingS == nil:
 		r.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.BlockedBy)
 	default:
-		r.config.Logger.Warn("dead members will be removed automatically unless they return", "nodes", removal.Nodes, "in", formatCountdown(*removal.RemainingS), "setting", "--auto-remove")
+		r.config.Logger.Warn("dead members will be removed automatically unless they return", "nodes", removal.Nodes, "in", formatCountdown(*removal.RemainingS), "setting", "--auto-remove (RONDO_AUTO_REMOVE)")
 	}
+}
+
+// looksLikeRestart reports whether the nodes of a notice were all stopped on purpose a short time ago,
+// and their removal is still far off.
+func (r *autoRemover) looksLikeRestart(notice removalNotice) bool {
+	if notice.BlockedBy == "" && notice.RemainingS < restartAllowance.Seconds() {
+		return false
+	}
+	v := r.manager.snapshotView()
+	for _, id := range notice.Nodes {
+		if n := v.node(id); !n.Draining || n.DeadFor >= restartAllowance {
+			return false
+		}
+	}
+	return true
 }
 
 // applyNotice makes a notice the current one. An obstacle that lasts for the warning period voids
@@ -340,7 +364,7 @@ func (r *autoRemover) status() *api.AutoRemoval {
 	if notice.BlockedBy != "" && len(notice.Responding) == 0 && r.awaitsReplacement(v, notice.Nodes) {
 		// Advice on how to make the removal possible would mislead.
 		out.BlockedBy = "a new node with the same name is waiting to take over"
-		out.Message = fmt.Sprintf("%s due for automatic replacement (--auto-replace): %s.", namesWithIsOrAre(out.Nodes), out.BlockedBy)
+		out.Message = fmt.Sprintf("%s due for automatic replacement (--auto-replace, RONDO_AUTO_REPLACE): %s.", namesWithIsOrAre(out.Nodes), out.BlockedBy)
 		return out
 	}
 	if notice.BlockedBy != "" {

@@ -27,6 +27,9 @@ func removalLimit(members int) int { return max(1, members/10) }
 // zone or a region. Such nodes usually return together with their data, and re-replicating it would
 // load the remaining nodes when they can least afford it.
 func (v *view) describeOutage(dead []ring.NodeID) string {
+	if v.layout.IsRebuild() {
+		return "a rebuild is in progress"
+	}
 	if v.layout.IsForcedFailover() {
 		return "a forced failover is in progress"
 	}
@@ -42,7 +45,7 @@ func (v *view) describeOutage(dead []ring.NodeID) string {
 		}
 	}
 
-	const advice = "bring them back, or remove them with rondo ring remove"
+	advice := "bring them back, or remove them with " + removeRequest(v.names(dead)...)
 	if gone := regionsWithoutMajority(v.layout, func(id ring.NodeID) bool { return v.node(id).Alive }); len(gone) > 0 {
 		return fmt.Sprintf("half or more of the members%s are down, which needs an operator", regionSuffix(v.layout, gone[0]))
 	}
@@ -71,7 +74,7 @@ func (v *view) describeShrinkage(dead []ring.NodeID) string {
 		})
 		limit := removalLimit(region.Members + len(vacant))
 		if len(vacant) > 0 && leaving > 0 && len(vacant)+leaving > limit {
-			return fmt.Sprintf("the cluster has already removed %s, and shrinks by at most %s%s without an operator: add nodes, or use rondo ring remove", joinNames(vacant), humanize.Plural(limit, "member"), regionSuffix(v.layout, region.Name))
+			return fmt.Sprintf("the cluster has already removed %s, and shrinks by at most %s%s without an operator: add nodes, or use %s", joinNames(vacant), humanize.Plural(limit, "member"), regionSuffix(v.layout, region.Name), removeRequest(v.names(dead)...))
 		}
 	}
 	return ""
@@ -119,7 +122,7 @@ func (s *planner) describeWeakBucket(buckets []weakBucket, lost []ring.NodeID) s
 		if missing[b.N] < max(b.Acks, 1) {
 			continue
 		}
-		const advice = "restart the dead members, or use rondo ring remove"
+		advice := "restart the dead members, or use " + removeRequest(s.names(lost)...)
 		if b.Acks <= 1 {
 			return fmt.Sprintf("bucket %s acknowledges writes that are on at most one disk (w or dw is below 2), so a dead member may have the only replica: %s", b.Name, advice)
 		}
@@ -158,9 +161,9 @@ func (v *view) describeOptOut(reports map[ring.NodeID]progressReport) string {
 	case 0:
 		return ""
 	case len(v.liveMembers()):
-		return "--auto-remove is off"
+		return "--auto-remove (RONDO_AUTO_REMOVE) is off"
 	}
-	return "--auto-remove is off on " + joinNames(v.names(off))
+	return "--auto-remove (RONDO_AUTO_REMOVE) is off on " + joinNames(v.names(off))
 }
 
 // timeUntilRemoval returns how much longer the dead nodes must stay dead. Every live member must
@@ -202,7 +205,7 @@ func describeZoneLoss(next *ring.Layout, replicaCounts []int) string {
 	for _, region := range end.Regions() {
 		for _, n := range append([]int{api.DefaultReplicas}, replicaCounts...) {
 			if zoneSpread(end, region.Name, n) < zoneSpread(next, region.Name, n) {
-				return fmt.Sprintf("replicas%s (n=%d) would be spread over fewer zones: start a new node in the same zone and use rondo ring replace, or use rondo ring remove", regionSuffix(end, region.Name), n)
+				return fmt.Sprintf("replicas%s (n=%d) would be spread over fewer zones: start a new node in the same zone and use %s, or use %s", regionSuffix(end, region.Name), n, replaceRequest("DEAD", "NEW"), removeRequest("DEAD"))
 			}
 		}
 	}
@@ -235,10 +238,10 @@ func (v *view) describeDiskShortage(p *api.RingPlan, reports map[ring.NodeID]pro
 		}
 		rep := reports[id]
 		if rep.FreeSpace <= 0 || rep.DiskSize <= 0 {
-			return fmt.Sprintf("the free disk space of %s is unknown: check it, and use rondo ring remove", n.Name)
+			return fmt.Sprintf("the free disk space of %s is unknown: check it, and use %s", n.Name, removeRequest("DEAD"))
 		}
 		if rep.FreeSpace-n.ReceivesBytes < rep.DiskSize/100*(100-maxDiskUse) {
-			return fmt.Sprintf("the disk of %s would be more than %d %% full: enlarge the disks, or replace the dead member (rondo ring replace)", n.Name, maxDiskUse)
+			return fmt.Sprintf("the disk of %s would be more than %d %% full: enlarge the disks, or replace the dead member with %s", n.Name, maxDiskUse, replaceRequest("DEAD", "NEW"))
 		}
 	}
 	return ""

@@ -83,7 +83,7 @@ func TestMostCautiousSettingApplies(t *testing.T) {
 	inRemovingWorld(t, 5, 5, func(t *testing.T, w *world) {
 		w.restartWithAutoRemove(3, -1)
 		w.host(5).kill()
-		w.announces(2, "n5 will not be removed automatically: --auto-remove is off on n3.")
+		w.announces(2, "n5 will not be removed automatically: --auto-remove (RONDO_AUTO_REMOVE) is off on n3.")
 		w.staysUnchanged(2 * testAutoRemove)
 		w.restartWithAutoRemove(3, time.Hour)
 		w.announces(2, "n5 will be removed in 58 min unless it returns.")
@@ -387,7 +387,7 @@ func TestReplacementIsNotAdvisedToAddANode(t *testing.T) {
 	inRemovingWorld(t, 3, 4, func(t *testing.T, w *world) {
 		w.host(3).kill()
 		w.with(func() { w.host(4).node.Name = "n3" })
-		w.announces(1, "add 1 node first")
+		w.announces(1, "2 members would stay, and there are buckets with n=3.")
 		w.joins(4)
 		w.announces(1, "is due for automatic replacement")
 		w.announces(4, "is due for automatic replacement")

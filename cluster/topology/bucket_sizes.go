@@ -9,13 +9,12 @@ import (
 )
 
 // BucketSizes estimates how many keys and bytes each bucket has, from what the live members hold.
-// complete is false if a bucket with default settings may be missing, because all replicas that have
-// acknowledged its writes may be among the nodes that did not respond.
-func (m *Manager) BucketSizes(ctx context.Context) (out map[string]api.BucketSize, complete bool) {
+// It needs no quorum, so buckets may be missing: see quorum.Coordinator.BucketNames.
+func (m *Manager) BucketSizes(ctx context.Context) map[string]api.BucketSize {
 	v := m.snapshotView()
-	out = map[string]api.BucketSize{}
+	out := map[string]api.BucketSize{}
 	if v.layout == nil {
-		return out, false
+		return out
 	}
 
 	var targets []ring.NodeID
@@ -43,34 +42,7 @@ func (m *Manager) BucketSizes(ctx context.Context) (out map[string]api.BucketSiz
 			Bytes: int64(float64(sum.Bytes) / timesCounted),
 		}
 	}
-	return out, coversEveryBucket(v.layout, func(id ring.NodeID) bool {
-		_, responded := responses[id]
-		return responded
-	})
-}
-
-// coversEveryBucket reports whether the nodes that responded overlap every write quorum of a key with the
-// default n, in each primary region. A bucket with only local writes may be unknown to other regions.
-func coversEveryBucket(l *ring.Layout, responded func(ring.NodeID) bool) bool {
-	for _, region := range l.Regions() {
-		if region.ReadReplica {
-			continue
-		}
-		writeQuorum := min(region.Members, api.DefaultBucket.N)/2 + 1
-		for partition := range l.Partitions() {
-			missing := 0
-			for _, id := range l.Owners(partition, api.DefaultBucket.N) {
-				owner, _ := l.Member(id)
-				if owner.Region == region.Name && !responded(id) {
-					missing++
-				}
-			}
-			if missing >= writeQuorum {
-				return false
-			}
-		}
-	}
-	return true
+	return out
 }
 
 // replicaCount returns how many of the members hold a key that has n replicas in each region.

@@ -22,6 +22,7 @@ type Membership interface {
 	Self() ring.NodeID
 	Layout() *ring.Layout // nil until one is known
 	Nodes() []Node        // all members and all other live nodes, sorted by id
+	WasInRing() bool      // this node may hold data from an earlier membership
 
 	// AdoptLayout writes a chosen layout to disk and makes it the current one. It returns false if the
 	// layout is not newer than the current one. reason is for the log.
@@ -205,7 +206,8 @@ type Node struct {
 	Weight       int
 	Alive        bool          // according to gossip
 	DeadFor      time.Duration // 0 if it is alive, or dead since an unknown time
-	Unresponsive bool          // alive, but its replica port has not responded for some time
+	Unreachable  bool          // alive, but this node cannot connect to it, so it counts in no quorum
+	Unresponsive bool          // alive, but misses progress polls, even if connected; set by snapshotView
 	Draining     bool          // shutting down
 	WantsToJoin  bool          // asks to become a member automatically
 	Ring         uint64        // the ring version that it announces

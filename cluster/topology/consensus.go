@@ -69,7 +69,7 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 	case !l.IsVoter(m.self):
 		return refuse("is in a read replica, and has no vote in ring %d", l.Version())
 	case m.votes.mayHaveLostVoteOn(instance):
-		return refuse("may have lost Paxos promises, and votes again once enough members have responded to it")
+		return refuse("may have lost the record of its votes, and votes again once enough members have responded to it")
 	}
 	return paxos.Admission{}
 }
@@ -136,7 +136,7 @@ func (m *Manager) runPaxos(ctx context.Context, current, next *ring.Layout, reas
 	case m.config.Membership.Layout().Revision() >= next.Revision():
 		return m.config.Membership.Layout(), true, nil // gossip has delivered the outcome
 	}
-	return nil, true, newError(Unknown, "ring %d was not agreed on in time, but may still be committed: see rondo ring status", next.Version()).withCause(err)
+	return nil, true, newError(Unknown, "ring %d was not agreed on in time, but may still be committed: see GET /v1/cluster/ring (rondo ring status)", next.Version()).withCause(err)
 }
 
 // adoptChosen validates and adopts the value that was chosen when this node proposed next.
@@ -152,7 +152,7 @@ func (m *Manager) adoptChosen(value []byte, current, next *ring.Layout, reason s
 	}
 
 	if err := m.adoptLayout(chosen, reason); err != nil {
-		return nil, newError(Unknown, "ring %d was agreed on, but this node could not adopt it: see rondo ring status", chosen.Version()).withCause(err)
+		return nil, newError(Unknown, "ring %d was agreed on, but this node could not adopt it: see GET /v1/cluster/ring (rondo ring status)", chosen.Version()).withCause(err)
 	}
 	return chosen, nil
 }
@@ -164,7 +164,7 @@ func (m *Manager) adoptNewer(alreadyChosen *paxos.AlreadyChosenError, next *ring
 	if alreadyChosen.AcceptSent {
 		code = Unknown
 	}
-	failure := newError(code, "a newer ring exists, and this node cannot adopt it: run rondo ring status on another node")
+	failure := newError(code, "a newer ring exists, and this node cannot adopt it: see GET /v1/cluster/ring (rondo ring status) on another node")
 
 	l, err := m.decodeLayout(alreadyChosen.Chosen, next)
 	if err != nil {
@@ -180,7 +180,7 @@ func (m *Manager) adoptNewer(alreadyChosen *paxos.AlreadyChosenError, next *ring
 // proposal did not succeed. acceptSent says whether an Accept request for the proposal may have
 // been sent.
 func checkProposalOutcome(newest, proposed *ring.Layout, acceptSent bool) error {
-	const advice = ": see rondo ring status, and repeat the command if it is still needed"
+	const advice = ": see GET /v1/cluster/ring (rondo ring status), and repeat the change if it is still needed"
 	isNewest := proposed.WithSettingsOf(newest).Equal(newest)
 	hasAdvanced := newest.Version() > proposed.Version() && isSameChange(newest, proposed)
 	switch {
@@ -191,7 +191,7 @@ func checkProposalOutcome(newest, proposed *ring.Layout, acceptSent bool) error 
 	case !acceptSent:
 		return newError(Conflict, "this node did not know the newest ring yet, %s%s", describeLayout(newest), advice)
 	default: // the newest layout does not record whose proposal won the earlier version
-		return newError(Unknown, "the ring has since advanced to version %d, and it is unknown whether this change was applied: see rondo ring status", newest.Version())
+		return newError(Unknown, "the ring has since advanced to version %d, and it is unknown whether this change was applied: see GET /v1/cluster/ring (rondo ring status)", newest.Version())
 	}
 }
 
@@ -223,7 +223,11 @@ func describeLayout(l *ring.Layout) string {
 	if l.Phase() == ring.Stable {
 		return fmt.Sprintf("ring %d, with no change in progress", l.Version())
 	}
+	return fmt.Sprintf("ring %d, which %s", l.Version(), DescribeChange(l))
+}
 
+// DescribeChange says what the change in progress in l does, such as "adds n4 and removes n2".
+func DescribeChange(l *ring.Layout) string {
 	adds, removes := addedAndRemoved(l)
 	effects := describeRoles(l)
 	switch {
@@ -241,5 +245,5 @@ func describeLayout(l *ring.Layout) string {
 			effects = append(effects, "removes "+joinNames(removes))
 		}
 	}
-	return fmt.Sprintf("ring %d, which %s", l.Version(), joinNames(effects))
+	return joinNames(effects)
 }

@@ -2,10 +2,8 @@ package topology
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
@@ -30,7 +28,7 @@ func (s *planner) refuseIfBlocked(change *resolvedChange, c api.RingChange) {
 	slices.SortFunc(dead, func(a, b ring.Member) int { return cmp.Compare(a.Name, b.Name) })
 
 	// Without a majority, no ring command would help. The proposal then fails, and says why.
-	if s.noMajorityReason(s.layout) != "" {
+	if !s.hasMajority(s.layout) {
 		if len(c.Regions) > 0 || c.Promote != "" {
 			change.addRefusal("%s dead, and a change of regions needs every member: bring back the dead members first%s", namesWithIsOrAre(names), s.failoverAdvice())
 		}
@@ -39,9 +37,9 @@ func (s *planner) refuseIfBlocked(change *resolvedChange, c api.RingChange) {
 
 	remove := ""
 	if removed := slices.Concat(names, c.Remove); s.isRemovalPossible(removed) {
-		remove = fmt.Sprintf(", remove (rondo ring remove %s)", strings.Join(removed, " "))
+		remove = ", remove it with " + removeRequest(removed...)
 	}
-	change.addRefusal("%s dead, and a ring change needs every member that stays: bring back%s or replace (%s) every dead member%s", namesWithIsOrAre(names), remove, s.replaceCommand(change, c, dead), s.failoverAdvice())
+	change.addRefusal("%s dead, and a ring change needs every member that stays: bring back every dead member%s, or replace it with %s%s", namesWithIsOrAre(names), remove, s.replacementAdvice(change, c, dead), s.failoverAdvice())
 }
 
 // isPartialRepair reports whether a change may begin although it drops only some of the dead members.
@@ -75,13 +73,10 @@ func (s *planner) isRemovalPossible(names []string) bool {
 	return err == nil && len(next.RegionsShrunkBelow(s.maxReplicaCount)) == 0
 }
 
-// replaceCommand returns the command that replaces all dead members: those that would stay, and those
+// replacementAdvice returns the request that replaces all dead members: those that would stay, and those
 // that the refused change removes or replaces. NEW stands for a node that has yet to be started.
-func (s *planner) replaceCommand(change *resolvedChange, c api.RingChange, dead []ring.Member) string {
-	words := []string{"rondo ring replace"}
-	for _, r := range c.Replace {
-		words = append(words, r.Old, r.New)
-	}
+func (s *planner) replacementAdvice(change *resolvedChange, c api.RingChange, dead []ring.Member) string {
+	replacements := slices.Clone(c.Replace)
 	for _, id := range change.lost {
 		if m := change.before[id]; slices.Contains(c.Remove, m.Name) || slices.Contains(c.Remove, string(id)) {
 			dead = append(dead, m)
@@ -101,7 +96,7 @@ func (s *planner) replaceCommand(change *resolvedChange, c api.RingChange, dead 
 			successor = unused[added]
 			unused = slices.Delete(unused, added, added+1)
 		}
-		words = append(words, m.Name, successor)
+		replacements = append(replacements, api.Replacement{Old: m.Name, New: successor})
 	}
-	return strings.Join(words, " ")
+	return replaceAllRequest(replacements)
 }

@@ -23,6 +23,7 @@
 //   - rename.go: members that are restarted under a new name
 //   - auto_remove.go, auto_remove_rules.go: autoRemover, for automatic removal of dead members
 //   - failover.go: forced failover, without a majority of the voters
+//   - rebuild.go, rebuild_text.go: the forced failover that replaces a lost majority with new nodes
 //   - vote_recovery.go: voteRecovery, by which a node that has lost data regains its Paxos vote
 //   - settings.go: agreeing on bucket settings and other cluster-wide settings
 //   - history.go: how a proposer learns a result that it has missed

@@ -228,7 +228,7 @@ func (m *Manager) recordFirstSeen(v *view) {
 	}
 
 	if v.layout.WasAutoRemoved(m.self) && (previous == nil || !previous.WasAutoRemoved(m.self)) {
-		m.config.Logger.Warn("this node was removed from the ring automatically while it was down; it hands off its old data, and then rejoins if it has --join and --auto-join", "ring", v.layout.Version())
+		m.config.Logger.Warn("this node was removed from the ring automatically while it was down; it hands off its old data, and then rejoins if it has --join (RONDO_JOIN) and --auto-join (RONDO_AUTO_JOIN)", "ring", v.layout.Version())
 	}
 
 	now := time.Now()

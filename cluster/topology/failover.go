@@ -50,9 +50,7 @@ func (m *Manager) planFailover(ctx context.Context, c api.RingChange) (*api.Ring
 		members = append(members, member.ID)
 	}
 
-	// Also ask the members that gossip considers dead: this node's view may be outdated.
-	s := &planner{view: v, probeReports: m.fetchProgressReports(ctx, members)}
-	maps.DeleteFunc(s.probeReports, func(_ ring.NodeID, r progressReport) bool { return r.Epoch < v.layout.Epoch() })
+	s := m.probeEpoch(ctx, v, members)
 	f, err := s.chooseSurvivors(c.Promote)
 	if err != nil {
 		return nil, nil, err
@@ -62,10 +60,7 @@ func (m *Manager) planFailover(ctx context.Context, c api.RingChange) (*api.Ring
 		return nil, nil, err
 	}
 
-	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(v.layout)
-	s.usesTransactions = m.config.Buckets.UsesTransactions()
-	s.recovering = m.fetchRecoveringGroups(ctx, v)
-	s.sizes = m.fetchGroupSizes(ctx, v)
+	m.gatherDataFacts(ctx, s)
 	p := s.buildPlan(next)
 	s.warnOfPartialTransactions(p, next)
 	p.Refused = append(p.Refused, s.failoverObstacles(f)...)
@@ -74,6 +69,23 @@ func (m *Manager) planFailover(ctx context.Context, c api.RingChange) (*api.Ring
 	}
 	setPlanID(p, next, c.Plan)
 	return p, f, nil
+}
+
+// probeEpoch returns a planner that knows which of the nodes respond, and are not in an earlier epoch.
+// It also asks those that gossip considers dead, because this node's view may be outdated.
+func (m *Manager) probeEpoch(ctx context.Context, v *view, ids []ring.NodeID) *planner {
+	s := &planner{view: v, probeReports: m.fetchProgressReports(ctx, ids)}
+	maps.DeleteFunc(s.probeReports, func(_ ring.NodeID, r progressReport) bool { return r.Epoch < v.layout.Epoch() })
+	return s
+}
+
+// gatherDataFacts tells a planner what the members store.
+func (m *Manager) gatherDataFacts(ctx context.Context, s *planner) {
+	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(s.layout)
+	s.usesTransactions = m.config.Buckets.UsesTransactions()
+	s.buckets = m.config.Buckets.All()
+	s.recovering = m.fetchRecoveringGroups(ctx, s.view)
+	s.sizes = m.fetchGroupSizes(ctx, s.view)
 }
 
 // validateFailoverRequest rejects a request that is invalid regardless of which nodes are alive.
@@ -104,13 +116,16 @@ type failover struct {
 func (f *failover) firstLayout(now time.Time) (*ring.Layout, error) {
 	first := f.regions()[0]
 	tieBreaker := slices.IndexFunc(f.from.Regions(), func(r ring.Region) bool { return r.Name == first })
-	order := uint64(now.UnixMilli())*ring.MaxRegions + uint64(tieBreaker)
+	order := epochOrderAt(now) + uint64(tieBreaker)
 	next, err := f.from.ForceFailover(f.survivors, order)
 	if err != nil {
 		return nil, newError(Conflict, "cannot build the layout of the failover").withCause(err)
 	}
 	return next, nil
 }
+
+// epochOrderAt returns the order of an epoch that begins at a time, before ties are broken.
+func epochOrderAt(now time.Time) uint64 { return uint64(now.UnixMilli()) * ring.MaxRegions }
 
 func (f *failover) regions() []string { return regionsOf(f.survivors) }
 
@@ -153,9 +168,9 @@ func (s *planner) chooseSurvivors(promote string) (*failover, error) {
 	})
 	switch {
 	case s.layout.IsForcedFailover() && slices.Equal(f.survivors, s.layout.TargetLayout().Members()):
-		return nil, newError(Conflict, "this failover is already in progress: follow it with rondo ring status --watch")
+		return nil, newError(Conflict, "this failover is already in progress: follow it with GET /v1/cluster/ring (rondo ring status --watch)")
 	case onlyWholeRegionsDown && needsNoFailover(s.layout, down):
-		return nil, newError(Conflict, "no primary region is down, so no failover is needed: remove the read replica with rondo region remove %s, which loses nothing", down[0])
+		return nil, newError(Conflict, "no primary region is down, so no failover is needed: remove the read replica with %s, which loses nothing", removeRegionRequest(down[0]))
 	}
 	return f, nil
 }
@@ -169,7 +184,7 @@ func (s *planner) failoverObstacles(f *failover) (reasons []string) {
 		// The newer revision may have changed users or buckets, or even removed the surviving region.
 		isExcluded := !slices.Contains(f.regions(), member.Region)
 		if isExcluded && s.probeReports[member.ID].Revision > s.layout.Revision() {
-			reasons = append(reasons, fmt.Sprintf("%s has a newer ring revision, so region %s may still be in service: see rondo region on that node, and try again once this node has the revision, or stop %s first", member.Name, member.Region, member.Name))
+			reasons = append(reasons, fmt.Sprintf("%s has a newer ring revision, so region %s may still be in service: see GET /v1/cluster (rondo region) on that node, and try again once this node has the revision, or stop %s first", member.Name, member.Region, member.Name))
 		}
 	}
 	for _, member := range f.survivors {
@@ -193,7 +208,7 @@ func (s *planner) describeFailoverRisk(next *ring.Layout) string {
 		"if these nodes are still running, they may accept writes until they learn of the failover, and those are lost as well: stop them, or keep clients away from them",
 		"they are fenced permanently, and can only come back with empty data directories",
 		"changes of users and buckets that have not reached the survivors are lost too: removed users, old passwords, revoked rights and dropped buckets come back, and new ones are gone",
-		"a network partition looks the same from here: if another region still serves clients, it is fenced when the network heals, even if it has removed this region meanwhile, so check it first (rondo region --node ADDRESS)",
+		"a network partition looks the same from here: if another region still serves clients, it is fenced when the network heals, even if it has removed this region meanwhile, so check it first with GET /v1/cluster on one of its nodes (rondo region --node ADDRESS)",
 		"a forced failover cannot be cancelled",
 	}
 	if loss := s.describeLostPartitions(next); loss != "" {
@@ -216,7 +231,7 @@ func (s *planner) describeFailoverRisk(next *ring.Layout) string {
 		risks = append(risks, "the partitions of dead nodes in a surviving region are copied to its other nodes first, and requests that count the lost regions fail until then")
 	}
 	if recovering := s.recoveringSurvivors(next); len(recovering) > 0 {
-		risks = append(risks, fmt.Sprintf("%s may have lost data: where that is a majority of the owners, reads fail until you accept the loss (rondo accept-loss)", joinNames(recovering)))
+		risks = append(risks, fmt.Sprintf(`%s may have lost data: where that is a majority of the owners, reads fail until you accept the loss with POST /v1/node?node=NAME {"accept_loss":"ID"} (rondo accept-loss)`, joinNames(recovering)))
 	}
 	risks = append(risks, s.interruptedFailoverRisks(next)...)
 	return strings.Join(risks, "; ")
@@ -311,19 +326,18 @@ func (m *Manager) forceFailover(ctx context.Context, c api.RingChange) (*api.Rin
 		return p, chosen.Version(), nil
 	}
 	if chosen.IsForcedFailover() && chosen.Epoch() != f.from.Epoch() {
-		return nil, 0, newError(Conflict, "another forced failover has begun instead, %s: it cannot be cancelled, and the nodes that it removes are fenced; see rondo ring status on a surviving node", describeLayout(chosen))
+		return nil, 0, newError(Conflict, "another forced failover has begun instead, %s: it cannot be cancelled, and the nodes that it removes are fenced; see GET /v1/cluster/ring (rondo ring status) on a surviving node", describeLayout(chosen))
 	}
-	return nil, 0, newError(Conflict, "another change was agreed on first, %s: see rondo ring status, and repeat the command if it is still needed", describeLayout(chosen))
+	return nil, 0, newError(Conflict, "another change was agreed on first, %s: see GET /v1/cluster/ring (rondo ring status), and repeat the change if it is still needed", describeLayout(chosen))
 }
 
 // proposeFailover proposes next as a failover from a layout, and adopts and returns whichever layout
-// is chosen. The acceptors are the members of the first surviving region by name, so that failovers
-// with the same surviving regions exclude each other, whichever region they promote.
+// is chosen.
 func (m *Manager) proposeFailover(ctx context.Context, from, next *ring.Layout) (*ring.Layout, error) {
-	region := regionsOf(next.TargetLayout().Members())[0]
-	var voters []string
-	for _, id := range memberIDs(from, region) {
-		voters = append(voters, string(id))
+	voters, who := failoverAcceptors(from, next)
+	kind := "failover"
+	if next.IsRebuild() {
+		kind = "rebuild"
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
@@ -334,18 +348,22 @@ func (m *Manager) proposeFailover(ctx context.Context, from, next *ring.Layout) 
 	case errors.As(err, &alreadyChosen):
 		value = alreadyChosen.Chosen
 	case errors.Is(err, paxos.ErrOutcomeUnknown):
-		return nil, newError(Unknown, "the failover was not agreed on in time, and may still begin: repeat the command").withCause(err)
+		return nil, newError(Unknown, "the %s was not agreed on in time, and may still begin: repeat the change", kind).withCause(err)
 	case err != nil:
-		return nil, newError(Unavailable, "a majority of the members of region %s has to agree on the failover", region).withCause(err)
+		return nil, newError(Unavailable, "a majority of %s has to agree on the %s", who, kind).withCause(err)
 	}
 
-	const notAdopted = "the failover may have begun, but this node could not adopt it: run rondo ring status on another node"
+	const notAdopted = "the %s may have begun, but this node could not adopt it: see GET /v1/cluster/ring (rondo ring status) on another node"
 	chosen, err := m.decodeLayout(value, from)
 	if err != nil {
-		return nil, newError(Unknown, notAdopted).withCause(err)
+		return nil, newError(Unknown, notAdopted, kind).withCause(err)
 	}
-	if err := m.adoptLayout(chosen, "a forced failover was proposed"); err != nil {
-		return nil, newError(Unknown, notAdopted).withCause(err)
+	if err := m.adoptLayout(chosen, "a "+kind+" was proposed"); err != nil {
+		return nil, newError(Unknown, notAdopted, kind).withCause(err)
+	}
+	if chosen.Epoch() != from.Epoch() && chosen.WasRebuilt() {
+		m.config.Logger.Warn("rebuild started", "ring", chosen.Version(), "change", describeLayout(chosen))
+		return chosen, nil
 	}
 	if chosen.Epoch() != from.Epoch() {
 		m.config.Logger.Warn("forced failover started", "ring", chosen.Version(), "change", describeLayout(chosen))
@@ -355,9 +373,26 @@ func (m *Manager) proposeFailover(ctx context.Context, from, next *ring.Layout) 
 	// The newer revision comes from ringRegister, so it does not decide this instance. Acceptors that
 	// do not have it yet may still complete the failover.
 	if alreadyChosen != nil && alreadyChosen.AcceptSent {
-		return nil, newError(Unknown, "the ring was changed while the failover was being agreed on, and the failover may still begin: see rondo ring status, and repeat the command if it is still needed")
+		return nil, newError(Unknown, "the ring was changed while the %[1]s was being agreed on, and the %[1]s may still begin: see GET /v1/cluster/ring (rondo ring status), and repeat the change if it is still needed", kind)
 	}
 	return chosen, nil
+}
+
+// failoverAcceptors returns the nodes that choose a failover, and describes them. They are the members
+// of the first surviving region by name, so that failovers with the same surviving regions exclude each
+// other, whichever region they promote. For a rebuild, they are the surviving voters.
+func failoverAcceptors(from, next *ring.Layout) (ids []string, description string) {
+	if next.IsRebuild() {
+		for _, voter := range next.Voters() {
+			ids = append(ids, string(voter.ID))
+		}
+		return ids, "the surviving members"
+	}
+	region := regionsOf(next.TargetLayout().Members())[0]
+	for _, id := range memberIDs(from, region) {
+		ids = append(ids, string(id))
+	}
+	return ids, "the members of region " + region
 }
 
 // memberIDs lists the members of a region.
@@ -388,7 +423,8 @@ func (m *Manager) undecidedFailover(l *ring.Layout) (*ring.Layout, time.Time) {
 
 // finishInterruptedFailover completes a failover whose proposer has died. It does so only if a
 // majority of the region has accepted the same one. Paxos would also complete one that only this
-// node has accepted, but that could be months after the operator has abandoned it.
+// node has accepted, but that could be months after the operator has abandoned it. For the same
+// reason it never completes a rebuild, for which a single vote may be a majority.
 //
 // Ballots are not compared: after a value is chosen, some acceptors may accept it again with a
 // higher ballot.
@@ -398,7 +434,7 @@ func (m *Manager) finishInterruptedFailover(ctx context.Context, state *loopStat
 	}
 	state.failoverCheckedAt = time.Now()
 	next, acceptedAt := m.undecidedFailover(l)
-	if next == nil || time.Since(acceptedAt) < rankDelay {
+	if next == nil || next.IsRebuild() || time.Since(acceptedAt) < rankDelay {
 		return
 	}
 	m.startJob("failover", func() {

@@ -310,6 +310,8 @@ const forgotten = 2 * time.Second // without news, a node counts as dead
 
 func (p *process) Self() ring.NodeID { return p.h.node.ID }
 
+func (p *process) WasInRing() bool { return false }
+
 func (p *process) Layout() *ring.Layout {
 	p.h.w.mu.Lock()
 	defer p.h.w.mu.Unlock()

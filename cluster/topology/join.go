@@ -247,13 +247,13 @@ func (j *autoJoiner) checkEligibility(v *view, n Node) (replaces ring.NodeID, ob
 		state := v.node(member.ID)
 		switch {
 		case state.Alive:
-			return "", fmt.Sprintf("a live member has the name %s (%s): start the new node with another --name, or stop that member; if it has just stopped, wait until it is declared dead", n.Name, member.ID)
+			return "", fmt.Sprintf("a live member has the name %s: start the new node with another --name (RONDO_NAME), or stop that member; if it has just stopped, wait until it is declared dead", n.Name)
 		case member.Region != n.Region:
-			return "", fmt.Sprintf("the member %s (%s) is in region %s, and the new node in region %s: start it with --region %s, or with another --name", n.Name, member.ID, member.Region, n.Region, member.Region)
+			return "", fmt.Sprintf("the member %s is in region %s, and the new node in region %s: start it with --region %s (RONDO_REGION), or with another --name (RONDO_NAME)", n.Name, member.Region, n.Region, member.Region)
 		case j.config.AutoReplace < 0 || !n.WantsToJoin:
-			return "", fmt.Sprintf("the member %s (%s) is dead, and is not replaced automatically: use rondo ring replace", n.Name, member.ID)
+			return "", fmt.Sprintf("the member %s is dead, and is not replaced automatically: use %s", n.Name, replaceRequest(n.Name, n.Name))
 		case state.DeadFor < j.config.AutoReplace:
-			return "", fmt.Sprintf("it will replace the member %s (%s) once that has been dead for %s", n.Name, member.ID, j.config.AutoReplace)
+			return "", fmt.Sprintf("it will replace the member %s once that has been dead for %s", n.Name, j.config.AutoReplace)
 		}
 		replaces = member.ID
 	}
@@ -273,13 +273,13 @@ func (j *autoJoiner) checkEligibility(v *view, n Node) (replaces ring.NodeID, ob
 		dead := v.name(member.ID)
 		alternative := "start a new node with its name"
 		if replaces == "" {
-			alternative = fmt.Sprintf("replace it with %s (rondo ring replace %s %s)", n.Name, dead, n.Name)
+			alternative = "replace it with " + replaceRequest(dead, n.Name)
 		}
 		return "", fmt.Sprintf("the member %s is dead, and a ring change needs every member: bring it back, remove it, or %s%s", dead, alternative, v.failoverAdvice())
 	}
 
 	if replaces == "" && !v.replacesOperatorAddedMember(n) && autoJoinCapacity(v.layout) <= 0 {
-		return "", fmt.Sprintf("half of the members would then have joined automatically, and the ring could not change if they all stopped at once: add it with rondo ring add %s", n.Name)
+		return "", "half of the members would then have joined automatically, and the ring could not change if they all stopped at once: add it with " + addRequest(n.Name)
 	}
 	return replaces, ""
 }
@@ -342,7 +342,7 @@ func (j *autoJoiner) warnOncePerNode(message string, v *view, n Node, reason str
 		return
 	}
 	j.logged[key] = true
-	j.config.Logger.Warn(message, "node", v.name(n.ID), "id", string(n.ID), "reason", reason)
+	j.config.Logger.Warn(message, "node", n.ID, "reason", reason)
 }
 
 // startAutoJoin starts an automatic ring change. A refusal is recorded for NotJoinedReason and logged
@@ -350,7 +350,7 @@ func (j *autoJoiner) warnOncePerNode(message string, v *view, n Node, reason str
 func (j *autoJoiner) startAutoJoin(ctx context.Context, c api.RingChange) error {
 	_, version, err := j.manager.beginChange(ctx, c, true)
 	if err == nil {
-		j.config.Logger.Info("adding new nodes automatically", "ring", version, "add", c.Add, "replace", c.Replace)
+		j.config.Logger.Info("adding new nodes automatically", "ring", version, "nodes", newNodesOf(c))
 	}
 
 	j.mu.Lock()
@@ -404,7 +404,7 @@ func (m *Manager) NotJoinedReason() string {
 		return obstacle
 	}
 	if !n.WantsToJoin {
-		return fmt.Sprintf("add it with `rondo ring add %s`", n.Name)
+		return "add it with " + addRequest(n.Name)
 	}
 
 	m.mu.Lock()
@@ -414,4 +414,16 @@ func (m *Manager) NotJoinedReason() string {
 		return fmt.Sprintf("another ring change is in progress, in ring %d: this node is added after it", v.layout.Version())
 	}
 	return cmp.Or(refused, "it will be added in a few seconds")
+}
+
+// newNodesOf lists the nodes that an automatic change brings into the ring. It refers to them by ID.
+func newNodesOf(c api.RingChange) []ring.NodeID {
+	var ids []ring.NodeID
+	for _, id := range c.Add {
+		ids = append(ids, ring.NodeID(id))
+	}
+	for _, r := range c.Replace {
+		ids = append(ids, ring.NodeID(r.New))
+	}
+	return ids
 }

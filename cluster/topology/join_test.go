@@ -56,7 +56,7 @@ func TestNewNodeReplacesDeadMemberWithSameName(t *testing.T) {
 				t.Errorf("got %q, want %q", why, want)
 			}
 		}
-		tells("add it with `rondo ring add n4`")
+		tells(`add it with POST /v1/cluster/ring {"add":["n4"]} (rondo ring add n4)`)
 		w.with(func() {
 			w.host(4).node.Name = "n2"
 			for _, h := range w.hosts {
@@ -181,7 +181,7 @@ func TestAutoJoinedNodesStayAMinority(t *testing.T) {
 		w.joins(4, 5, 6, 7)
 		w.ends("n1 n2 n3 n4 n5")
 		time.Sleep(time.Minute)
-		const why = "add it with rondo ring add n6"
+		const why = `add it with POST /v1/cluster/ring {"add":["n6"]} (rondo ring add n6)`
 		p := w.manager(2).Progress(t.Context())
 		require.NotNil(t, p, "the members do not say why")
 		assert.Contains(t, strings.Join(p.WaitsFor, ";"), "n6 is not added: ", "the members do not say why")
@@ -548,10 +548,10 @@ func TestPlanWithoutAMajority(t *testing.T) {
 		}
 		w.host(3).kill()
 		w.settle()
-		plan("n3 is dead, and a ring change needs every member that stays: bring back, remove (rondo ring remove n3) or replace (rondo ring replace n3 n5) every dead member")
+		plan(`n3 is dead, and a ring change needs every member that stays: bring back every dead member, remove it with POST /v1/cluster/ring {"remove":["n3"]} (rondo ring remove n3), or replace it with POST /v1/cluster/ring {"replace":[{"old":"n3","new":"n5"}]} (rondo ring replace n3 n5)`)
 		w.host(4).kill()
 		w.settle()
-		plan("a majority of the 4 members has to agree, and n3 and n4 are dead: bring members back until 3 are up; if their disks are lost, see \"Recover from the loss of a majority\" in docs/operations/data-recovery.md")
+		plan("a majority of the 4 members has to agree, and n3 and n4 are dead: bring members back until 3 are up; only if the dead nodes have permanently lost their data, start n3 and n4 with empty data directories, preview a rebuild with " + previewRebuildRequest + ", and run it with " + startRebuildRequest)
 		err := w.change(1, api.RingChange{Add: []string{"n5"}})
 		assert.Equal(t, Unavailable, codeOf(err), "the change itself: %v", err)
 	}))

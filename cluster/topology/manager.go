@@ -178,13 +178,17 @@ func (m *Manager) requireChangeableView(ctx context.Context) (*view, error) {
 	if v.layout.Phase() != ring.Stable && len(r.deadNodes(v)) == 0 {
 		v.applyReports(m.fetchProgressReports(ctx, liveNodes(v)))
 		details := append([]string{describeLayout(v.layout)}, r.waitReasons(v, nil)...)
-		return nil, newError(Conflict, "another change is in progress, in phase %s: %s. Wait for it to finish (rondo ring status --watch), or cancel it (rondo ring cancel)", v.layout.Phase(), strings.Join(details, "; "))
+		return nil, newError(Conflict, "another change is in progress, in phase %s: %s. Follow it with GET /v1/cluster/ring (rondo ring status --watch), or cancel it with DELETE /v1/cluster/ring/change (rondo ring cancel)", v.layout.Phase(), strings.Join(details, "; "))
 	}
 	return v, nil
 }
 
 // PlanChange returns what a change would do. Errors are of type *Error.
 func (m *Manager) PlanChange(ctx context.Context, c api.RingChange) (*api.RingPlan, error) {
+	if c.Rebuild {
+		p, _, err := m.planRebuild(ctx, c)
+		return p, err
+	}
 	if c.Force {
 		p, _, err := m.planFailover(ctx, c)
 		return p, err
@@ -194,10 +198,16 @@ func (m *Manager) PlanChange(ctx context.Context, c api.RingChange) (*api.RingPl
 		return nil, err
 	}
 	// StartChange does not refuse for this reason. It tries anyway, as voters may just have come back.
-	if reason := m.snapshotView().noMajorityReason(current); reason != "" {
-		p.Refused = append(p.Refused, reason)
-	}
+	m.refuseWithoutMajority(p, current)
 	return p, nil
+}
+
+// refuseWithoutMajority makes a missing majority the first refusal of a plan.
+func (m *Manager) refuseWithoutMajority(p *api.RingPlan, current *ring.Layout) {
+	if reason := m.snapshotView().noMajorityReason(current); reason != "" {
+		others := slices.DeleteFunc(p.Refused, func(other string) bool { return other == reason })
+		p.Refused = slices.Insert(others, 0, reason)
+	}
 }
 
 // gatherFactsAndPlan gathers facts from the other nodes, and returns the plan of a change, the
@@ -213,6 +223,9 @@ func (m *Manager) gatherFactsAndPlan(ctx context.Context, c api.RingChange, auto
 	s := &planner{view: v, automatic: automatic}
 	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(v.layout)
 	s.usesTransactions = m.config.Buckets.UsesTransactions()
+	if v.layout.IsForcedFailover() {
+		s.buckets = m.config.Buckets.All()
+	}
 	_, next, err = s.planChange(c)
 	if err != nil {
 		return nil, nil, nil, err
@@ -239,6 +252,9 @@ func (m *Manager) gatherFactsAndPlan(ctx context.Context, c api.RingChange, auto
 
 // StartChange begins a change, and returns its plan and first version. Errors are of type *Error.
 func (m *Manager) StartChange(ctx context.Context, c api.RingChange) (*api.RingPlan, uint64, error) {
+	if c.Rebuild {
+		return m.startRebuild(ctx, c)
+	}
 	if c.Force {
 		return m.forceFailover(ctx, c)
 	}
@@ -253,6 +269,7 @@ func (m *Manager) beginChange(ctx context.Context, c api.RingChange, automatic b
 		return nil, 0, err
 	}
 	if len(p.Refused) > 0 {
+		m.refuseWithoutMajority(p, current)
 		return nil, 0, planRefusedError(p)
 	}
 	if err := m.commitNextVersion(ctx, current, next, "ring change started"); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/humanize"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -33,6 +34,8 @@ type planner struct {
 	// crossRegionBuckets is from Manager.crossRegionBuckets. It is set only if the change adds a primary
 	// region.
 	crossRegionBuckets []string
+	// buckets is from Buckets.All. It is set only during a forced failover, or to plan one.
+	buckets map[string]request.Bucket
 }
 
 // responded reports whether a node was probed and has responded on its replica port.
@@ -70,10 +73,15 @@ func (s *planner) planChange(c api.RingChange) (*api.RingPlan, *ring.Layout, err
 	}
 
 	for _, region := range next.RegionsShrunkBelow(s.maxReplicaCount) {
-		change.addRefusal("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing%s", humanize.Plural(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, humanize.Plural(s.maxReplicaCount-region.Members, "node"), s.failoverAdvice())
+		advice := ""
+		if !s.automatic { // otherwise nobody has asked for a removal, and the member should rather return
+			advice = fmt.Sprintf(": add %s first, or replace instead of removing", humanize.Plural(s.maxReplicaCount-region.Members, "node"))
+		}
+		change.addRefusal("%s would stay%s, and there are buckets with n=%d%s%s", humanize.Plural(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, advice, s.failoverAdvice())
 	}
 	if risk := s.describeLossRisk(next); risk != "" && !c.AcceptLoss {
-		change.addRefusal("%s", risk)
+		// Without a majority, accepting the loss would not help.
+		change.addRefusal("%s", cmp.Or(s.noMajorityReason(s.layout), risk))
 	}
 
 	p := s.buildPlan(next)
@@ -105,7 +113,7 @@ func (s *planner) checkFreeSpace(change *resolvedChange, p *api.RingPlan) {
 		shortage := fmt.Sprintf("%s has %d MiB free, but would receive %d MiB", n.Name, free>>20, n.ReceivesBytes>>20)
 		p.Risk = shortage + "; " + p.Risk
 		if s.automatic {
-			change.addRefusal("%s: give it a larger disk, or add it anyway (rondo ring add or replace)", shortage)
+			change.addRefusal(`%s: give it a larger disk, or add it anyway with "add" or "replace" in POST /v1/cluster/ring (rondo ring add or replace)`, shortage)
 		}
 	}
 }
@@ -207,7 +215,7 @@ func (s *planner) removeMember(change *resolvedChange, name string) (ring.Member
 	case !inLayout:
 		return ring.Member{}, newError(Conflict, "%s is not a member of ring %d: there is nothing to remove", name, s.layout.Version())
 	case n.Alive && !s.layout.IsMember(n.ID): // if it were left out, it would join again automatically
-		return ring.Member{}, newError(Conflict, "%s is being added: stop it first, or cancel the change (rondo ring cancel)", name)
+		return ring.Member{}, newError(Conflict, "%s is being added: stop it first, or cancel the change with DELETE /v1/cluster/ring/change (rondo ring cancel)", name)
 	}
 	if err := change.claimNodeOnce(n, name); err != nil {
 		return ring.Member{}, err
@@ -231,7 +239,7 @@ func (s *planner) addMember(change *resolvedChange, name string, old *ring.Membe
 		return newError(NotFound, "%s is not alive: start it first", name)
 	}
 	if old != nil && old.Region != n.Region {
-		return newError(Conflict, "%s is in region %s, and cannot replace %s in region %s: start it with --region %s", name, n.Region, old.Name, old.Region, old.Region)
+		return newError(Conflict, "%s is in region %s, and cannot replace %s in region %s: start it with --region %s (RONDO_REGION)", name, n.Region, old.Name, old.Region, old.Region)
 	}
 	if change.roles[n.Region] == "" {
 		return newError(Conflict, "%s cannot be added: %s", name, unknownRegionReason(n, s.layout.Regions()))
@@ -320,9 +328,9 @@ func (s *planner) checkUniqueNames(change *resolvedChange) error {
 			existing, added = added, existing
 		}
 		if s.node(existing.ID).Alive {
-			return newError(Conflict, "%s and %s have the same name %q: rename %s", existing.ID, added.ID, added.Name, added.ID)
+			return newError(Conflict, "two nodes have the same name %q: start the new one with another --name (RONDO_NAME)", added.Name)
 		}
-		return newError(Conflict, "a dead member already has the name %q (%s): replace it with %s (rondo ring replace %s %s)", added.Name, existing.ID, added.ID, added.Name, added.Name)
+		return newError(Conflict, "a dead member already has the name %q: replace it with %s", added.Name, replaceRequest(added.Name, added.Name))
 	}
 	return nil
 }
@@ -340,7 +348,7 @@ func (s *planner) addRefusals(change *resolvedChange, c api.RingChange) {
 	probed := s.probeReports != nil
 	for _, id := range slices.Sorted(maps.Keys(change.after)) {
 		if probed && !s.responded(id) && !s.inLayout(id) {
-			change.addRefusal("%s does not respond on its replica port: open that port to the members, or correct its --peer and --advertise", change.after[id].Name)
+			change.addRefusal("%s does not respond on its replica port: open that port to the members, or correct its --peer (RONDO_PEER) and --advertise (RONDO_ADVERTISE)", change.after[id].Name)
 		}
 	}
 

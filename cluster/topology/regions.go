@@ -51,9 +51,9 @@ func (s *planner) applyRegionChange(change *resolvedChange, name string, c api.R
 	case c == api.RegionChange{}, c.Remove && c != api.RegionChange{Remove: true}:
 		return newError(Invalid, "region %s: either add it, remove it, or set its role", name)
 	case c.Add && exists && !established:
-		return newError(Conflict, "region %s is already being added: follow the change with rondo ring status --watch", name)
+		return newError(Conflict, "region %s is already being added: follow the change with GET /v1/cluster/ring (rondo ring status --watch)", name)
 	case c.Add && exists:
-		return newError(Conflict, "region %s exists already: add nodes to it with rondo ring add, or change its role with rondo region set", name)
+		return newError(Conflict, `region %s exists already: add nodes to it with %s, or change its role with POST /v1/cluster/ring {"regions":{%[1]q:{"role":"ROLE"}}} (rondo region set)`, name, addRequest("NAME"))
 	case c.Add:
 		return s.addRegion(change, name, cmp.Or(c.Role, api.RolePrimary))
 	case !exists:
@@ -87,7 +87,7 @@ func (s *planner) addRegion(change *resolvedChange, name string, role api.Region
 	if s.layout.Epoch() != 0 {
 		fenced = "; nodes that were fenced must be restarted with empty data directories"
 	}
-	return newError(NotFound, "no new node is running in region %s: start its nodes with --region %s and --join first%s", name, name, fenced)
+	return newError(NotFound, "no new node is running in region %s: start its nodes with --region %s (RONDO_REGION) and --join (RONDO_JOIN) first%s", name, name, fenced)
 }
 
 // assignRoles gives the members after the change the roles of their regions.
@@ -104,7 +104,7 @@ func (c *resolvedChange) assignRoles() error {
 		return newError(Conflict, "a cluster has at most %d regions: remove one first", ring.MaxRegions)
 	}
 	if !hasPrimary {
-		return newError(Conflict, "no primary region would be left: promote another region first (rondo region promote)")
+		return newError(Conflict, `no primary region would be left: promote another region first with POST /v1/cluster/ring {"promote":"REGION"} (rondo region promote)`)
 	}
 	return nil
 }
@@ -121,11 +121,11 @@ func (v *view) failoverAdvice() string {
 		return ""
 	}
 	if !needsNoFailover(v.layout, gone) {
-		return fmt.Sprintf("; if region %s is permanently gone, and not just cut off from this node, see rondo region promote %s --force", joinNames(gone), own)
+		return fmt.Sprintf(`; if region %s is permanently gone, and not just cut off from this node, preview a failover with POST /v1/cluster/ring {"promote":%q,"force":true,"dry_run":true} (rondo region promote %[2]s --force)`, joinNames(gone), own)
 	}
 	for _, name := range gone {
 		if v.layout.Phase() == ring.Stable || hasRegion(v.layout.PendingRegions(), name) {
-			return fmt.Sprintf("; if region %s is permanently gone, see rondo region remove %s", name, name)
+			return fmt.Sprintf("; if region %s is permanently gone, remove it with %s", name, removeRegionRequest(name))
 		}
 	}
 	return "" // they are being removed already
@@ -172,7 +172,7 @@ func (s *planner) describeRegionRisks(next *ring.Layout) (risks []string) {
 			}
 			risk += " (affected buckets: " + joinNames(names) + ")"
 		}
-		risks = append(risks, risk+": to keep the latency of a bucket that is not linearizable, run rondo buckets set NAME --consistency local")
+		risks = append(risks, risk+`: to keep the latency of a bucket that is not linearizable, use PATCH /v1/buckets/NAME {"r":"local","w":"local"} (rondo buckets set NAME --consistency local)`)
 	}
 	for _, name := range regionsWithoutMajority(next, next.IsSurvivingMember) {
 		if !hasRegion(next.PendingRegions(), name) {
@@ -245,7 +245,7 @@ func noSuchRegionError(name string, l *ring.Layout) *Error {
 // unknownRegionReason says why a node cannot join automatically. A misspelled --region must not add a
 // region.
 func unknownRegionReason(n Node, regions []ring.Region) string {
-	return fmt.Sprintf("region %s is not part of the cluster, which has %s: correct --region, or start all nodes of the new region and run rondo region add %s", n.Region, regionNames(regions), n.Region)
+	return fmt.Sprintf(`region %s is not part of the cluster, which has %s: correct --region (RONDO_REGION), or start all nodes of the new region and use POST /v1/cluster/ring {"regions":{%q:{"add":true}}} (rondo region add %[1]s)`, n.Region, regionNames(regions), n.Region)
 }
 
 func hasRegion(regions []ring.Region, name string) bool {
@@ -256,7 +256,7 @@ func hasRegion(regions []ring.Region, name string) bool {
 // crossRegionBuckets lists the buckets whose default consistency levels need replicas in more than
 // one region, sorted by name. A plan that adds a primary region warns about them.
 func (m *Manager) crossRegionBuckets(ctx context.Context) []string {
-	sizes, _ := m.BucketSizes(ctx) // an incomplete list is still useful advice
+	sizes := m.BucketSizes(ctx) // an incomplete list is still useful advice
 	names := slices.Collect(maps.Keys(sizes))
 	names = slices.AppendSeq(names, maps.Keys(m.config.Buckets.All()))
 	slices.Sort(names)

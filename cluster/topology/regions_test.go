@@ -48,7 +48,8 @@ func TestPlansOfRegions(t *testing.T) {
 		"replace across regions":      {primary, []int{4}, api.RingChange{Replace: []api.Replacement{{Old: "n4", New: "n7"}}}, "start it with --region us"},
 		"remove":                      {primary, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
 		"remove the only primary":     {replica, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "no primary region would be left"},
-		"remove a dead primary":       {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "accept the loss"},
+		"remove a dead primary":       {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "a majority of the 6 members has to agree"},
+		"remove a failing primary":    {primary, []int{4, 5}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "accept the loss"},
 		"remove a dead replica":       {replica, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "[{eu false 3}]"},
 		"shrink below n":              {primary, nil, api.RingChange{Remove: []string{"n4"}}, "2 members would stay in region us"},
 		"two of three owners":         {primary, []int{4, 5}, api.RingChange{Remove: []string{"n4", "n5"}}, "more than half of their owners in a primary region"},
@@ -59,8 +60,8 @@ func TestPlansOfRegions(t *testing.T) {
 		"promote":                     {replica, nil, api.RingChange{Promote: "us"}, "[{us false 3} {eu true 3}]"},
 		"promote and remove":          {replica, nil, api.RingChange{Promote: "us", Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
 		"promote an unknown one":      {replica, nil, api.RingChange{Promote: "ap"}, "the cluster has eu and us"},
-		"add while a replica is gone": {replica, []int{4, 5, 6}, api.RingChange{Regions: regions{"ap": {Add: true}}}, "see rondo region remove us"},
-		"add while a primary is gone": {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"ap": {Add: true}}}, "see rondo region promote eu --force"},
+		"add while a replica is gone": {replica, []int{4, 5, 6}, api.RingChange{Regions: regions{"ap": {Add: true}}}, `{"regions":{"us":{"remove":true}}} (rondo region remove us)`},
+		"add while a primary is gone": {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"ap": {Add: true}}}, `{"promote":"eu","force":true,"dry_run":true} (rondo region promote eu --force)`},
 		"promote beside the dead":     {replica, []int{2}, api.RingChange{Promote: "us"}, "n2 is dead"},
 	} {
 		p, next, err := regionSituation(t, c.us, c.dead...).planChange(c.change)

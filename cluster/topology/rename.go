@@ -24,7 +24,7 @@ func (v *view) canRenameSelf() bool {
 
 	// A removed member needs its name to rejoin.
 	isReserved := slices.ContainsFunc(l.AutoRemovedMembers(), func(r ring.AutoRemoved) bool { return r.Name == name })
-	return !isReserved && v.noMajorityReason(l) == ""
+	return !isReserved && v.hasMajority(l)
 }
 
 // renameStep returns the step that records this member's current name in the ring.

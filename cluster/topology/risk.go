@@ -13,7 +13,7 @@ import (
 // describeRedundancy describes whether any partition has fewer replicas during or after the change,
 // for the default replica count.
 func (s *planner) describeRedundancy(next, end *ring.Layout) string {
-	if next.IsForcedFailover() {
+	if next.IsForcedFailover() && !next.IsRebuild() {
 		return fmt.Sprintf("only the replicas in %s remain, %d of every partition", regionNames(end.Regions()), len(end.Owners(0, api.DefaultReplicas)))
 	}
 	singleRegion := len(next.Regions()) == 1 && len(end.Regions()) == 1
@@ -89,6 +89,9 @@ func describeFaultTolerance(live, replicas int) string {
 
 // describeRisks describes what can go wrong with the change from next to its final layout, end.
 func (s *planner) describeRisks(next, end *ring.Layout) string {
+	if next.IsRebuild() {
+		return s.describeRebuildRisk(next)
+	}
 	if next.IsForcedFailover() {
 		return s.describeFailoverRisk(next)
 	}

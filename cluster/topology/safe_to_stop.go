@@ -52,7 +52,7 @@ func (m *Manager) SafeToStop(ctx context.Context, node string) (api.SafeToStop, 
 // staysUp reports whether a node is still up after the node stopping has stopped.
 func (v *view) staysUp(id, stopping ring.NodeID) bool {
 	n := v.node(id)
-	return id != stopping && n.Alive && !n.Draining
+	return id != stopping && n.Alive && !n.Unreachable && !n.Draining
 }
 
 // describeMajorityRisk describes how the voters would lose their majority if a node stopped, or
@@ -125,6 +125,22 @@ func (s *planner) describeLostQuorums(stopping ring.NodeID, ownersOf func(ring.R
 		}
 	}
 	return out
+}
+
+// localStopRisks describes how this node depends on a node that is to stop. That includes the members to
+// which it cannot connect, because the asking node may reach them, or be one of them.
+func (m *Manager) localStopRisks(stopping ring.NodeID) []string {
+	risks := m.config.Data.StopRisks(stopping)
+	v, err := m.requireView()
+	if err != nil || stopping == m.self || !v.inLayout(m.self) {
+		return risks
+	}
+	for _, n := range v.nodes {
+		if n.Unreachable && n.ID != stopping && v.inLayout(n.ID) {
+			risks = append(risks, fmt.Sprintf("%s cannot connect to %s, so its quorums may depend on %s", v.name(m.self), v.name(n.ID), v.name(stopping)))
+		}
+	}
+	return risks
 }
 
 // fetchStopRisks asks all nodes what would be lost or could not be repaired if a node stopped. A

@@ -26,6 +26,8 @@ func (m *Manager) ownReport() progressReport {
 		TransferStatus: m.config.Data.TransferStatus(),
 		FreeSpace:      m.config.Data.FreeSpace(),
 		DiskSize:       m.config.Data.DiskSize(),
+		WasInRing:      m.config.Membership.WasInRing(),
+		OutOfService:   m.config.OutOfService(),
 		AutoRemoveS:    m.config.AutoRemove.Seconds(),
 	}
 	l := m.config.Membership.Layout()
@@ -163,7 +165,7 @@ func estimateTotals(p *api.RingProgress, expectedBytes map[ring.NodeID]int64) {
 		if n.ReplicaGroupsLeft > 0 || n.Expected > n.Received {
 			workLeft = true
 		}
-		if n.Health == "dead" && n.State != "lost" {
+		if n.Health != api.MemberAlive && n.State != "lost" {
 			blocked = true
 		}
 	}
@@ -230,7 +232,7 @@ func (m *Manager) combineReports(v *view, reports map[ring.NodeID]progressReport
 	}
 
 	p.WaitsFor = append(p.WaitsFor, m.joinObstacles(v)...)
-	if refused := firstJoinRefusal(reports); refused != "" {
+	if refused := firstJoinRefusal(reports); refused != "" && v.hasMajority(l) {
 		p.WaitsFor = append(p.WaitsFor, refused)
 	}
 	if stable && len(p.Nodes)+len(p.WaitsFor) == 0 {
@@ -253,6 +255,7 @@ func (m *Manager) joinObstacles(v *view) []string {
 			continue
 		}
 		_, reason := m.joiner.checkEligibility(v, n)
+		reason = cmp.Or(v.noMajorityReason(v.layout), reason)
 		if reason == "" {
 			continue
 		}
@@ -264,6 +267,7 @@ func (m *Manager) joinObstacles(v *view) []string {
 
 	var sentences []string
 	for _, reason := range reasons {
+		slices.Sort(names[reason])
 		sentences = append(sentences, fmt.Sprintf("%s not added: %s", namesWithIsOrAre(names[reason]), reason))
 	}
 	return sentences
@@ -303,7 +307,7 @@ func nodeProgress(v *view, n Node, p progressReport) api.NodeProgress {
 		Name:   v.name(n.ID),
 		ID:     string(n.ID),
 		State:  "member",
-		Health: "dead",
+		Health: api.MemberDead,
 		Ring:   n.Ring,
 	}
 	switch {
@@ -314,8 +318,11 @@ func nodeProgress(v *view, n Node, p progressReport) api.NodeProgress {
 	case !l.WillBeMember(n.ID):
 		out.State = "leaving"
 	}
-	if n.Alive {
-		out.Health = "alive"
+	switch {
+	case n.Unreachable:
+		out.Health = api.MemberUnreachable
+	case n.Alive:
+		out.Health = api.MemberAlive
 	}
 	out.Acked = n.Progress.Acked
 	out.Synced = n.Progress.Synced

@@ -63,16 +63,18 @@ func (r *changeRoles) waitReasons(v *view, transferErrors map[ring.NodeID]string
 
 // describeDead says what to do about the dead nodes that block a change.
 func (r *changeRoles) describeDead(v *view, dead []Node) []string {
-	noMajority := v.noMajorityReason(r.layout) != ""
+	noMajority := !v.hasMajority(r.layout)
 	return v.groupByReason(dead, func(n Node) string {
 		member, _ := r.layout.Member(n.ID)
 		switch {
+		case r.layout.IsRebuild():
+			return "dead; must be brought back, or replaced by another rebuild"
 		case noMajority && r.layout.IsForcedFailover():
 			return "dead; must be brought back, because a forced failover cannot be cancelled"
 		case noMajority:
 			return "dead; must be brought back, or the change cancelled once a majority of the members is up"
 		case r.layout.IsMember(n.ID) && v.hasSuccessor(member):
-			return fmt.Sprintf("dead; a new node with its name is waiting to replace it (rondo ring replace %s %s)", member.Name, member.Name)
+			return "dead; a new node with its name is waiting to replace it: use " + replaceRequest(member.Name, member.Name)
 		case r.layout.IsMember(n.ID):
 			return "dead; must be brought back, removed or replaced" + v.failoverAdvice()
 		}
@@ -102,21 +104,30 @@ func (v *view) groupByReason(nodes []Node, reasonOf func(Node) string) []string 
 // noMajorityReason returns "" if a majority of the voters is alive. Otherwise it explains that the
 // ring cannot be changed, and what to do.
 func (v *view) noMajorityReason(l *ring.Layout) string {
+	if v.hasMajority(l) {
+		return ""
+	}
+	return fmt.Sprintf("a majority of the %s has to agree, and %s", humanize.Plural(len(l.Voters()), voterNoun(l)), v.explainNoMajority(l))
+}
+
+// hasMajority reports whether a majority of the voters is alive.
+func (v *view) hasMajority(l *ring.Layout) bool {
 	alive := 0
-	needed := len(l.Voters())/2 + 1
 	for _, m := range l.Voters() {
 		if v.node(m.ID).Alive {
 			alive++
 		}
 	}
-	if alive >= needed {
-		return ""
-	}
-	advice := cmp.Or(v.failoverAdvice(), `; if their disks are lost, see "Recover from the loss of a majority" in docs/operations/data-recovery.md`)
-	return fmt.Sprintf("a majority of the %s has to agree, and %s: bring members back until %d are up%s", humanize.Plural(len(l.Voters()), voterNoun(l)), v.explainNoMajority(l), needed, advice)
+	return 2*alive > len(l.Voters())
 }
 
-// explainNoMajority returns why no majority of the voters responds, as far as that is known.
+// majorityAdvice says how to regain a majority of the voters.
+func (v *view) majorityAdvice(l *ring.Layout) string {
+	return fmt.Sprintf("bring members back until %d are up%s", len(l.Voters())/2+1, cmp.Or(v.failoverAdvice(), v.rebuildAdvice()))
+}
+
+// explainNoMajority returns why no majority of the voters responds, as far as that is known, and what
+// to do.
 func (v *view) explainNoMajority(l *ring.Layout) string {
 	var dead []string
 	for _, m := range l.Voters() {
@@ -128,5 +139,5 @@ func (v *view) explainNoMajority(l *ring.Layout) string {
 		return "too few of the live ones can vote now: see their logs"
 	}
 	slices.Sort(dead)
-	return namesWithIsOrAre(dead) + " dead"
+	return namesWithIsOrAre(dead) + " dead: " + v.majorityAdvice(l)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -199,12 +200,12 @@ func (r *voteRecovery) startIfNeeded(ctx context.Context, v *view) {
 		through, err := r.abstainFromLostVotes(ctx, v)
 		if err != nil {
 			if ctx.Err() == nil {
-				r.config.Logger.Warn("this node may have lost Paxos promises, and cannot vote on the next ring yet", "reason", err)
+				r.config.Logger.Warn("this node may have lost the record of its votes, and cannot vote on ring changes yet", "reason", err)
 			}
 			sleep(ctx, logInterval)
 			return
 		}
-		r.config.Logger.Info("this node may have lost Paxos promises; it votes again on the revisions after this one", "ring", max(through, v.layout.Version()))
+		r.config.Logger.Info("this node votes on ring changes again, starting after this version", "ring", max(through, v.layout.Version()))
 	})
 }
 
@@ -272,7 +273,7 @@ func (r *voteRecovery) highestPossiblePromise(ctx context.Context, v *view) (uin
 	case intactMajority:
 		return v.layout.Revision() + 1, nil
 	case missing > 0:
-		return 0, fmt.Errorf("%d of %d other members respond, which is not enough: bring the others back, or if they are permanently lost, run rondo accept-loss %s", len(responses), len(others), r.lossID)
+		return 0, fmt.Errorf(`%d of %d other members respond, which is not enough: bring the others back, or if they are permanently lost, use POST /v1/node?node=%s {"accept_loss":%q} (rondo accept-loss %s)`, len(responses), len(others), url.QueryEscape(v.name(v.self)), r.lossID, r.lossID)
 	case time.Since(r.startedAt) < proposalsExpired:
 		return 0, errors.New("waiting for proposals from before its start to expire")
 	case outcomeUnknown:

@@ -23,6 +23,11 @@ type progressReport struct {
 	FreeSpace      int64          `json:"free_space"` // see Data.FreeSpace
 	DiskSize       int64          `json:"disk_size"`  // see Data.DiskSize
 
+	// WasInRing is its Membership.WasInRing.
+	WasInRing bool `json:"was_in_ring,omitempty"`
+	// OutOfService is its Config.OutOfService.
+	OutOfService bool `json:"out_of_service,omitempty"`
+
 	// AutoRemoveS is its Config.AutoRemove in seconds; negative if that is turned off.
 	AutoRemoveS float64 `json:"auto_remove_s"`
 	// AbsentS holds for how many seconds it has seen each dead member dead: see trackDeadTimes.
