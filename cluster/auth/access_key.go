@@ -24,7 +24,7 @@ const maskLabel = "rondo access key "
 // arguments, and its errors contain neither of them.
 func AccessKey(name, password string) (string, error) {
 	if name == AdminName {
-		return "", errors.New("the built-in user admin has no access key: create a user with rondo user add NAME --admin")
+		return "", errors.New(`the built-in user admin has no access key: create a user with POST /v1/users/NAME {"grants":["admin"]} (rondo user add NAME --admin)`)
 	}
 	if !isUserName(name) {
 		return "", errors.New("this is not a user name: it must have 1 to 64 bytes, and contain only A-Z a-z 0-9 . _ - @")

@@ -3,6 +3,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -23,7 +24,8 @@ const (
 
 // Evaluate computes the health summary from the membership, the ring, and the recent metrics of each
 // node. The result applies to buckets with the default n and quorums. A node that is missing from
-// nodes, or has not responded, counts as neither full, slow nor catching up.
+// nodes, or has not responded, counts as neither full, slow nor catching up. The caller adds the
+// warnings.
 func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api.ClusterHealth {
 	recent := map[string]*api.HistoryPoint{} // by node ID
 	for _, node := range nodes {
@@ -40,7 +42,7 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 	}
 	if len(ring.Partitions) == 0 || e.Members == 0 {
 		e.Status = Unformed
-		e.Message = "Not ready: no ring has formed yet; a new cluster needs all of its --founders."
+		e.Message = "Not ready: no ring has formed yet; a new cluster needs all of its --founders (RONDO_FOUNDERS)."
 		return e.ClusterHealth
 	}
 
@@ -48,9 +50,6 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 	e.assessQuorums(ring)
 	e.collectUnavailableForReads(ring)
 	e.collectCatchingUp(cluster.Members, nodes)
-	if cluster.Conflict != nil {
-		e.ConflictMessage = "Ring conflict: " + cluster.Conflict.Message + "."
-	}
 	if cluster.Fenced {
 		e.Status = Unavailable
 		e.Message = fencedMessage
@@ -63,12 +62,11 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 	}
 
 	e.hasConflict = cluster.Conflict != nil
+	e.majorityMessage = cluster.MajorityMessage
 	e.summarize(ring)
-	e.BackupMessage = cluster.BackupMessage
-	if cluster.AutoRemoval != nil {
-		e.RemovalMessage = cluster.AutoRemoval.Message
-	}
-	if ring.Changing() || ring.Change != nil {
+
+	// Without a majority, the message already says why new nodes are not added.
+	if ring.Changing() || ring.Change != nil && cluster.MajorityMessage == "" {
 		e.RingMessage = ChangeText(ring)
 	}
 	return e.ClusterHealth
@@ -82,6 +80,9 @@ type evaluation struct {
 	// The live owners, keyed by both name and ID: now, and after the ring change in progress.
 	aliveNow   map[string]bool
 	aliveAfter map[string]bool
+
+	awaited         []string // Down, without the members that are already being removed or replaced
+	majorityMessage string   // see api.Cluster.MajorityMessage
 
 	hasConflict bool // another ring has the same cluster name
 	readsFail   bool // some partition has no read quorum
@@ -97,8 +98,11 @@ func (e *evaluation) addMember(member api.Member, recent *api.HistoryPoint) {
 	if isOwner {
 		e.Members++
 	}
-	if member.Health == "dead" || member.Health == "suspect" {
+	if member.IsDown() {
 		e.Down = append(e.Down, member.Name)
+		if member.State != "lost" {
+			e.awaited = append(e.awaited, member.Name)
+		}
 		return
 	}
 
@@ -272,8 +276,18 @@ func (e *evaluation) summarize(ring *api.Ring) {
 		}
 		e.Status = Degraded
 		e.Message = fmt.Sprintf("Degraded: %s; %s continue; %s.", causes, working, e.describeNextFailure(atRisk))
+		needed := slices.DeleteFunc(slices.Clone(down), func(name string) bool { return !slices.Contains(e.awaited, name) })
+		if len(needed) > 0 {
+			e.Message += " Start or reconnect " + nameList(needed) + "; to replace a node that has lost its data, start an empty node with the same name."
+		}
+		if len(e.FullDisks) > 0 {
+			e.Message += " Enlarge " + fullDiskAdvice + "."
+		}
 	}
 }
+
+// fullDiskAdvice follows the word "enlarge".
+const fullDiskAdvice = "each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space)"
 
 // describeProblems describes what is wrong. down lists the nodes that are down, except for those in an
 // unreachable region.
@@ -314,20 +328,25 @@ func affectedRequestKinds(reads, writes bool) string {
 func (e *evaluation) describeRemedy(down []string) string {
 	others := len(e.UnavailableForReads) + len(e.FullDisks) // up, but not counting for a quorum
 	switch {
+	case e.majorityMessage != "" && !e.regions.isAnyPrimaryUnreachable():
+		return e.majorityMessage
 	case e.regions.isAnyPrimaryUnreachable() && e.regions.failoverCandidate() == "":
-		return "reconnect the region, and bring the other nodes back"
+		return cmp.Or(e.majorityMessage, "reconnect the region, and bring the other nodes back")
 	case e.regions.isAnyPrimaryUnreachable():
-		return fmt.Sprintf("reconnect the region or, if it is permanently lost and not just cut off from this node, see rondo region promote %s --force", e.regions.failoverCandidate())
+		return fmt.Sprintf(`reconnect the region or, if it is permanently lost and not just cut off from this node, preview a forced failover with POST /v1/cluster/ring and the body {"promote":%q,"force":true,"dry_run":true}`, e.regions.failoverCandidate())
 	case len(down) == 1 && others == 0:
 		return "bring it back"
-	case len(down) > 0 && others == 0:
+	case len(down) == 2 && others == 0:
 		return "bring one of them back"
+	case len(down) > 0 && len(e.FullDisks) > 0:
+		// Their return may not be enough, and a node that shares a full disk cannot even start.
+		return "bring " + humanize.AndList(down) + " back, and enlarge " + fullDiskAdvice
 	case len(down) > 0:
 		return "bring " + humanize.AndList(down) + " back"
 	case len(e.UnavailableForReads) == 0:
-		return "delete keys, or enlarge the volumes"
+		return "enlarge " + fullDiskAdvice
 	}
-	return "see rondo status --all"
+	return "see the reason in GET /v1/node?node=" + e.UnavailableForReads[0]
 }
 
 func isOrAre(names []string) string {

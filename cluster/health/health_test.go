@@ -12,14 +12,14 @@ import (
 	"github.com/rondodb/rondo/api"
 )
 
-// clusterOf builds members n1… with the given health ("a" alive, "d" dead, "s" suspect), and a ring
+// clusterOf builds members n1… with the given health ("a" alive, "d" dead, "u" unreachable), and a ring
 // in which three neighbors own each partition.
 func clusterOf(health string) (*api.Cluster, *api.Ring) {
 	c := &api.Cluster{Name: "c", Ring: 1}
 	for i, h := range health {
 		c.Members = append(c.Members, api.Member{
 			Name: fmt.Sprintf("n%d", i+1), ID: fmt.Sprintf("id-n%d", i+1), State: "member",
-			Health: map[rune]string{'a': "alive", 'd': "dead", 's': "suspect"}[h],
+			Health: map[rune]string{'a': "alive", 'd': "dead", 'u': "unreachable"}[h],
 		})
 	}
 	r := &api.Ring{Ring: 1}
@@ -44,14 +44,14 @@ func TestHealths(t *testing.T) {
 		{"aaaaa", Healthy, "Healthy: 5 of 5 nodes up, every key has 3 replicas; any one node can fail."},
 		{"a", Healthy, "Healthy: 1 of 1 nodes up, every key has 1 replica; a single node cannot tolerate a failure."},
 		{"aa", Healthy, "Healthy: 2 of 2 nodes up, every key has 2 replicas; no node can fail: losing one stops quorum reads and writes for all keys."},
-		{"ada", Degraded, "Degraded: n2 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys."},
-		{"adaaaa", Degraded, "Degraded: n2 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for 33 % of the keys."},
-		{"saa", Degraded, "Degraded: n1 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys."},
-		{"aaadaada", Degraded, "Degraded: n4 and n7 are down; quorum reads and writes continue; one more failure may stop quorum reads and writes for 38 % of the keys."},
+		{"ada", Degraded, "Degraded: n2 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n2; to replace a node that has lost its data, start an empty node with the same name."},
+		{"adaaaa", Degraded, "Degraded: n2 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for 33 % of the keys. Start or reconnect n2; to replace a node that has lost its data, start an empty node with the same name."},
+		{"uaa", Degraded, "Degraded: n1 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n1; to replace a node that has lost its data, start an empty node with the same name."},
+		{"aaadaada", Degraded, "Degraded: n4 and n7 are down; quorum reads and writes continue; one more failure may stop quorum reads and writes for 38 % of the keys. Start or reconnect n4 and n7; to replace a node that has lost its data, start an empty node with the same name."},
 		{"dda", Unavailable, "Unavailable: quorum reads and writes fail for all keys: n1 and n2 are down; bring one of them back."},
 		{"ad", Unavailable, "Unavailable: quorum reads and writes fail for all keys: n2 is down; bring it back."},
 		{"ddaaaa", Unavailable, "Unavailable: quorum reads and writes fail for 33 % of the keys: n1 and n2 are down; bring one of them back."},
-		{"dsddaaa", Unavailable, "Unavailable: quorum reads and writes fail for 57 % of the keys: n1, n2, n3 and n4 are down; bring one of them back."},
+		{"duddaaa", Unavailable, "Unavailable: quorum reads and writes fail for 57 % of the keys: n1, n2, n3 and n4 are down; bring n1, n2, n3 and n4 back."},
 	}
 	for _, test := range tests {
 		v := of(clusterOf(test.health))
@@ -65,7 +65,7 @@ func TestHealths(t *testing.T) {
 func TestHealthCountsRecoveringNodes(t *testing.T) {
 	for test, want := range map[string]string{
 		"aad n2": "Unavailable: quorum reads fail for all keys: n3 is down, and n2 cannot serve quorum reads (recovering or unreachable); bring n3 back.",
-		"aad n3": "Degraded: n3 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys.",
+		"aad n3": "Degraded: n3 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n3; to replace a node that has lost its data, start an empty node with the same name.",
 		"aaa n2": "Degraded: n2 cannot serve quorum reads (recovering or unreachable); quorum reads continue; one more failure may stop quorum reads for all keys.",
 	} {
 		health, mute, _ := strings.Cut(test, " ")
@@ -82,12 +82,13 @@ func TestHealthCountsRecoveringNodes(t *testing.T) {
 // A member with a full disk does not count in write quorums, but still serves reads.
 func TestHealthCountsFullDisks(t *testing.T) {
 	for test, want := range map[string]string{
-		"aaa n2":    "Degraded: the disk of n2 is full; quorum writes continue; one more failure may stop quorum writes for all keys.",
-		"aaaaaa n1": "Degraded: the disk of n1 is full; quorum writes continue; one more failure may stop quorum writes for 33 % of the keys.",
-		"aad n2":    "Unavailable: quorum writes fail for all keys: n3 is down, and the disk of n2 is full; bring n3 back.",
-		"aaa n1 n2": "Unavailable: quorum writes fail for all keys: the disks of n1 and n2 are full; delete keys, or enlarge the volumes.",
-		"add n1":    "Unavailable: quorum reads and writes fail for all keys: n2 and n3 are down, and the disk of n1 is full; bring n2 and n3 back.",
-		"aad n3":    "Degraded: n3 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys.",
+		"aaa n2":    "Degraded: the disk of n2 is full; quorum writes continue; one more failure may stop quorum writes for all keys. Enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
+		"aaaaaa n1": "Degraded: the disk of n1 is full; quorum writes continue; one more failure may stop quorum writes for 33 % of the keys. Enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
+		"aad n2":    "Unavailable: quorum writes fail for all keys: n3 is down, and the disk of n2 is full; bring n3 back, and enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
+		"ada n1 n3": "Unavailable: quorum writes fail for all keys: n2 is down, and the disks of n1 and n3 are full; bring n2 back, and enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
+		"aaa n1 n2": "Unavailable: quorum writes fail for all keys: the disks of n1 and n2 are full; enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
+		"add n1":    "Unavailable: quorum reads and writes fail for all keys: n2 and n3 are down, and the disk of n1 is full; bring n2 and n3 back, and enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
+		"aad n3":    "Degraded: n3 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n3; to replace a node that has lost its data, start an empty node with the same name.",
 	} {
 		health, full, _ := strings.Cut(test, " ")
 		cluster, ring := clusterOf(health)
@@ -189,7 +190,7 @@ func TestHealthsWhileTheRingChanges(t *testing.T) {
 		{"joint", "two who join are dead", "n1:member:alive n2:member:alive n3:member:alive n4:joining:dead n5:joining:dead", []string{"n1", "n5", "n4"}, Unavailable, "Unavailable: quorum reads and writes fail for all keys: n4 and n5 are down; bring one of them back."},
 		{"joint", "a lost member", "n1:member:alive n2:lost:dead n3:member:alive n4:joining:alive", []string{"n1", "n4", "n3"}, Degraded, "Degraded: n2 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys."},
 		{"joint", "one of the same name", "n1:member:alive n2:lost:dead n3:member:alive n2:joining:alive", []string{"n1", "n2", "n3"}, Degraded, "Degraded: n2 is down; quorum reads and writes continue"},
-		{"transferring", "two who join are dead, and nothing depends on them", "n1:member:alive n2:member:alive n3:member:alive n4:joining:dead n5:joining:dead", []string{"n1", "n5", "n4"}, Degraded, "Degraded: n4 and n5 are down; quorum reads and writes continue; any one more node can fail."},
+		{"transferring", "two who join are dead, and nothing depends on them", "n1:member:alive n2:member:alive n3:member:alive n4:joining:dead n5:joining:dead", []string{"n1", "n5", "n4"}, Degraded, "Degraded: n4 and n5 are down; quorum reads and writes continue; any one more node can fail. Start or reconnect n4 and n5; to replace a node that has lost its data, start an empty node with the same name."},
 		{"joint", "two leave", "n1:member:alive n2:leaving:alive n3:leaving:alive n4:member:alive n5:member:alive", []string{"n1", "n4", "n5"}, Healthy, "Healthy: 5 of 5 nodes up, every key has 3 replicas; any one node can fail."},
 	} {
 		c := &api.Cluster{Ring: 2}
@@ -246,4 +247,12 @@ func TestHealthNamesNodesThatAreCatchingUp(t *testing.T) {
 	want := "Degraded: n2 is catching up on missed writes; quorum reads and writes continue; any one more node can fail."
 	assert.Equal(t, Degraded, v.Status)
 	assert.Equal(t, want, v.Message)
+}
+
+func TestNoAdviceToStartAMemberThatIsBeingRemoved(t *testing.T) {
+	cluster, ring := clusterOf("aaadaada")
+	cluster.Members[3].State = "lost"
+	assert.Contains(t, Evaluate(cluster, ring, nil).Message, "Start or reconnect n7;")
+	cluster.Members[6].State = "lost"
+	assert.NotContains(t, Evaluate(cluster, ring, nil).Message, "Start")
 }

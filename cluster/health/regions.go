@@ -13,7 +13,7 @@ import (
 // RondoReplicationLagHigh has the same limit.
 const highLagS = 60
 
-const fencedMessage = "Unavailable: this node is fenced: a forced failover has left it out of the cluster, and it serves neither reads nor writes; use a node in the surviving region."
+const fencedMessage = "Unavailable: this node is fenced: a rebuild or a forced failover has left it out of the cluster, and it serves neither reads nor writes; use another node, and see GET /readyz on this one for what to do with it."
 
 // regions holds the regions of a cluster, and the region of each member.
 type regions struct {

@@ -145,7 +145,7 @@ func (r *Recorder) History(ctx context.Context, node string, minutes bool, span 
 	now := time.Now()
 	until := (uint64(now.Unix()) - settleSeconds) / step * step
 	sums := map[uint64]*Reading{}
-	nodes := map[uint64]int{}
+	coverages := map[uint64]*coverage{}
 	q := metricsRequest{StepS: step, Count: max(count, latestSeconds) + settleSeconds}
 	attached := r.attached.Load()
 	responses := metricsMethod.Survey(ctx, attached.mux, attached.selectNodes(node), q)
@@ -173,15 +173,19 @@ func (r *Recorder) History(ctx context.Context, node string, minutes bool, span 
 			}
 			if sums[p.at] == nil {
 				sums[p.at] = new(Reading)
+				coverages[p.at] = new(coverage)
 			}
 			sums[p.at].addOtherNode(&p.Reading)
-			nodes[p.at]++
+			coverages[p.at].add(&p.Reading)
 		}
 		n.Now = aggregateRecentPoints(own, step, until)
 		out.Nodes = append(out.Nodes, n)
 	}
 	for _, at := range slices.Sorted(maps.Keys(sums)) {
-		out.Points = append(out.Points, sums[at].toHistoryPoint(time.Unix(int64(at), 0).UTC(), nodes[at], float64(step)))
+		covered := coverages[at]
+		sum := sums[at].toHistoryPoint(time.Unix(int64(at), 0).UTC(), covered.nodes, float64(step))
+		sum.Incomplete = covered.lacksTime(step) || node == "" && covered.lacksNodes()
+		out.Points = append(out.Points, sum)
 	}
 	return out
 }
@@ -231,7 +235,8 @@ func (r *Recorder) Events(ctx context.Context, span time.Duration, limit int) ap
 	out := api.Events{Events: []api.Event{}}
 	now := time.Now()
 	attached := r.attached.Load()
-	for _, a := range eventsMethod.Survey(ctx, attached.mux, attached.nodes(), q) {
+	nodes := attached.nodes()
+	for _, a := range eventsMethod.Survey(ctx, attached.mux, nodes, q) {
 		if a.Err != nil {
 			if out.Unreachable == nil {
 				out.Unreachable = map[string]string{}
@@ -242,6 +247,9 @@ func (r *Recorder) Events(ctx context.Context, span time.Duration, limit int) ap
 		for _, e := range a.Response.Events {
 			e.At = e.At.Add(-time.Duration(clockSkew(a.Response.Now, now)) * time.Second).UTC()
 			e.SeenBy = []string{a.Node.Name}
+			if e.Kind == nodeStarted {
+				e.NodeID = string(a.Node.ID)
+			}
 			out.Events = append(out.Events, e)
 		}
 	}
@@ -251,6 +259,7 @@ func (r *Recorder) Events(ctx context.Context, span time.Duration, limit int) ap
 		setSeverityAndText(&out.Events[i])
 		notePartialCount(&out.Events[i], out.Unreachable)
 	}
+	out.Incidents = findIncidents(out.Events, nodes)
 	return out
 }
 
@@ -274,6 +283,9 @@ func mergeEvents(events []api.Event) []api.Event {
 		same.Count += report.Count
 		same.DurationS = max(same.DurationS, report.DurationS)
 		same.Detail = cmp.Or(same.Detail, report.Detail)
+		if len(same.Removed) == 0 {
+			same.Removed = report.Removed
+		}
 		if report.Kind == operatorAction {
 			// Each node reports only the actions that it has served.
 			addTargets(same, report.Detail)
@@ -292,7 +304,8 @@ func mergeEvents(events []api.Event) []api.Event {
 func findSameEvent(merged []api.Event, report api.Event) *api.Event {
 	for i := len(merged) - 1; i >= 0 && report.At.Sub(merged[i].At) <= mergeWindow; i-- {
 		event := &merged[i]
-		sameSubject := event.Kind == report.Kind && event.Node == report.Node && event.Ring == report.Ring
+		sameNode := event.Node == report.Node && event.NodeID == report.NodeID
+		sameSubject := event.Kind == report.Kind && sameNode && event.Ring == report.Ring
 		sameAction := event.User == report.User && event.Action == report.Action
 		if sameSubject && sameAction && !slices.Contains(event.SeenBy, report.SeenBy[0]) {
 			return event

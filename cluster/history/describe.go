@@ -33,6 +33,9 @@ func setSeverityAndText(e *api.Event) {
 	switch e.Kind {
 	case nodeStarted:
 		e.Text = name + " started" + because + "."
+		if isUncleanStart(e) {
+			e.Severity = severityWarning
+		}
 	case nodeStopped:
 		e.Text = name + " was stopped."
 	case nodeDown:
@@ -50,16 +53,19 @@ func setSeverityAndText(e *api.Event) {
 	case ringFormed:
 		e.Text = "The first ring has formed" + because + "."
 	case ringChanging:
-		e.Text = "A ring change started."
+		e.Text = "A ring change started" + because + "."
 	case ringChanged:
 		e.Severity = severityResolved
 		e.Text = fmt.Sprintf("Ring %d is complete%s%s.", e.Ring, after, because)
 	case forcedFailover:
 		e.Severity = severityWarning
 		e.Text = "A forced failover has fenced " + e.Detail + ": writes that only they held are lost."
+	case ringRebuilt:
+		e.Severity = severityWarning
+		e.Text = "A rebuild has fenced the lost members: writes that only they held are lost."
 	case nodeFenced:
 		e.Severity = severityWarning
-		e.Text = name + " is fenced: a forced failover has left it out of the cluster."
+		e.Text = name + " is fenced: a rebuild or a forced failover has left it out of the cluster."
 	case diskFull:
 		e.Severity = severityWarning
 		e.Text = "The disk of " + name + " is full: it rejects new values."

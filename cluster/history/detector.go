@@ -22,6 +22,7 @@ const (
 	ringChanging    = "ring_changing"
 	ringChanged     = "ring_changed"
 	forcedFailover  = "forced_failover"
+	ringRebuilt     = "ring_rebuilt"
 	nodeFenced      = "node_fenced"
 	diskFull        = "disk_full"
 	diskHasRoom     = "disk_has_room"
@@ -48,6 +49,7 @@ type ClusterState struct {
 	Nodes   []Node                    // all other nodes
 	Ring    uint64                    // the ring version; 0 if there is no ring
 	Stable  bool                      // no ring change is in progress
+	Change  string                    // what the change in progress does, such as "it adds n4"
 	Members []string                  // sorted names
 	Regions map[string]api.RegionRole // by region name
 
@@ -57,6 +59,7 @@ type ClusterState struct {
 	AutoRemoved []string          // IDs of the former members that were removed automatically
 
 	Failovers int      // forced failovers in the history of the ring
+	Rebuilt   bool     // the last of them was a rebuild
 	Lost      []string // dead members that the change in progress removes
 	Fenced    bool     // a forced failover has excluded this node
 
@@ -68,6 +71,17 @@ type ClusterState struct {
 	Loss     string // describes the data that this node is recovering; "" if none
 	Damaged  uint64 // corrupt objects found since the node started
 	ReadOnly string // the operator's reason for read-only mode; "" if writes are allowed
+}
+
+// liveNodes counts the live nodes, including this one.
+func (s *ClusterState) liveNodes() uint64 {
+	count := uint64(1)
+	for _, n := range s.Nodes {
+		if n.Alive {
+			count++
+		}
+	}
+	return count
 }
 
 // episode is a condition that lasts for some time, such as the outage of a node.
@@ -204,10 +218,10 @@ func (d *eventDetector) detectNodeChanges(now time.Time, state ClusterState, emi
 			if n.Stopping {
 				kind = nodeStopped
 			}
-			emit(kind, n.Name, episode{}, api.Event{})
+			emit(kind, n.Name, episode{}, api.Event{NodeID: n.ID})
 		case away && n.Alive:
 			delete(d.outages, n.ID)
-			emit(nodeUp, n.Name, gone, api.Event{})
+			emit(nodeUp, n.Name, gone, api.Event{NodeID: n.ID})
 		}
 	}
 	for id := range d.alive { // nodes that left long ago are forgotten by gossip, too
@@ -261,13 +275,21 @@ func (d *eventDetector) detectRingChanges(now time.Time, state ClusterState, emi
 		d.rememberRing(state)
 	case !state.Stable && d.ringChange.since.IsZero():
 		d.ringChange.since = now
-		emit(ringChanging, "", episode{}, api.Event{Ring: state.Ring})
+		emit(ringChanging, "", episode{}, api.Event{Ring: state.Ring, Detail: state.Change})
 	case state.Stable:
 		changes := append(describeRegionChanges(d.regions, state.Regions), d.describeMemberChanges(state)...)
-		emit(ringChanged, "", d.ringChange, api.Event{Ring: state.Ring, Detail: strings.Join(changes, ", ")})
+		emit(ringChanged, "", d.ringChange, api.Event{Ring: state.Ring, Detail: strings.Join(changes, ", "), Removed: d.removedMembers(state)})
 		d.ringChange = episode{}
 		d.rememberRing(state)
 	}
+}
+
+// removedMembers names the members of the last stable ring that have left or were replaced.
+func (d *eventDetector) removedMembers(state ClusterState) []string {
+	remaining := slices.Collect(maps.Values(state.MemberIDs))
+	return slices.DeleteFunc(slices.Clone(d.members), func(name string) bool {
+		return slices.Contains(remaining, d.memberIDs[name])
+	})
 }
 
 func (d *eventDetector) rememberRing(state ClusterState) {
@@ -282,6 +304,10 @@ func (d *eventDetector) detectFailover(state ClusterState, emit emitFunc) {
 		emit(nodeFenced, d.self, episode{}, api.Event{})
 	}
 	if d.state.Ring == 0 || state.Failovers <= d.state.Failovers {
+		return
+	}
+	if state.Rebuilt {
+		emit(ringRebuilt, "", episode{}, api.Event{})
 		return
 	}
 	lost := state.Lost

@@ -15,7 +15,7 @@ func TestGoldenSamples(t *testing.T) {
 	for i, metric := range []int{
 		Reads, Writes, Failed, Conflicts, ReadRepairs, Hedges, HintsStored, Exchanged, Received, Sent, Syncs, CPU,
 		StalenessSamples, SampledReads, StaleReads, InFlight, Clients, Keys, DiskBytes, HintsPending, Recovering, Memory,
-		DiskUsed, FullDisks, Lag, ReadTimes, WriteTimes, SyncTimes,
+		DiskUsed, FullDisks, Lag, ReadTimes, WriteTimes, SyncTimes, sampledSeconds, liveNodeSeconds,
 	} {
 		sampled.Reading[metric] = uint64(i + 1)
 	}
@@ -28,6 +28,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.JSON("stored event", numberedEvent{Number: 1, Event: api.Event{
 			At: time.Unix(1000, 0).UTC(), Kind: "kind", Node: "n", Text: "text", Severity: "info", SeenBy: []string{"m"},
 			DurationS: 2, Count: 3, Ring: 4, User: "user", Action: "action", Detail: "detail", MoreTargets: []string{"also"},
+			NodeID: "id", Removed: []string{"gone"},
 		}}),
 	)
 }

@@ -349,12 +349,12 @@ func TestEventsOfReadOnly(t *testing.T) {
 // An action that is repeated a thousand times produces one event, and evicts no others.
 func TestRepeatedActions(t *testing.T) {
 	r := New(Config{Name: func() string { return "n1" }})
-	r.RecordAction("alice", "made user", "bob")
+	r.RecordAction(time.Now(), "alice", "made user", "bob")
 	for i := range 2 * maxEvents {
-		r.RecordAction("alice", "changed the settings of bucket", fmt.Sprint("b", i))
+		r.RecordAction(time.Now(), "alice", "changed the settings of bucket", fmt.Sprint("b", i))
 	}
 	for _, name := range []string{"c", "b", "c"} {
-		r.RecordAction("alice", "removed user", name)
+		r.RecordAction(time.Now(), "alice", "removed user", name)
 	}
 	got := r.events.since(time.Time{}, maxEvents)
 	for i := range got {
@@ -541,7 +541,7 @@ func TestRegionEvents(t *testing.T) {
 		{ClusterState{Ring: 4, Stable: true, Members: both, Regions: roles{"eu": primary, "us": replica}}, "Ring 4 is complete: region us was added as a replica, us1 joined."},
 		{ClusterState{Ring: 7, Stable: true, Members: both, Regions: roles{"eu": replica, "us": primary}}, "Ring 7 is complete: region eu became a read replica, region us was promoted to primary."},
 		{ClusterState{Ring: 10009, Stable: true, Members: both[1:], Regions: roles{"us": primary}, Failovers: 1}, "A forced failover has fenced eu1: writes that only they held are lost. Ring 10009 is complete: region eu was removed, eu1 left."},
-		{ClusterState{Ring: 10009, Stable: true, Members: both[1:], Regions: roles{"us": primary}, Failovers: 1, Fenced: true}, "us1 is fenced: a forced failover has left it out of the cluster."},
+		{ClusterState{Ring: 10009, Stable: true, Members: both[1:], Regions: roles{"us": primary}, Failovers: 1, Fenced: true}, "us1 is fenced: a rebuild or a forced failover has left it out of the cluster."},
 	} {
 		var got []string
 		for _, e := range w.detectEvents(time.Unix(int64(i), 0), step.state, 0) {

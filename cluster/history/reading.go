@@ -27,6 +27,10 @@ const (
 	SampledReads     // that the samples stand for
 	StaleReads       // of SampledReads
 
+	// The Recorder counts these itself; see coverage.
+	sampledSeconds
+	liveNodeSeconds // the number of live nodes, summed over sampledSeconds
+
 	firstGauge
 )
 

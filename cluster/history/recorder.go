@@ -5,13 +5,14 @@
 // one second, and one day at a resolution of one minute (series.go). It derives events from changes
 // in the cluster state between two samples (detector.go), and persists the last 1,000 of them
 // (event_log.go). A query goes to all members, and their responses are merged (cluster.go).
+// Incidents are derived from the merged events (incidents.go).
 //
 // Invariants:
 //
 //   - Memory and disk use are bounded: 1.3 MB of samples, and 1,000 events.
 //   - No client request waits for the recorder, and a node keeps running if its event log cannot be
 //     read or written.
-//   - Unknown data is omitted, never reported as 0.
+//   - Unknown data is omitted, never reported as 0. Partial sums are marked (coverage.go).
 package history
 
 import (
@@ -98,10 +99,11 @@ func (r *Recorder) RecordStart(unclean bool) {
 }
 
 // RecordAction adds the event that a user performed an action, such as "changed the settings of
-// bucket", on a target, such as "carts".
-func (r *Recorder) RecordAction(user, action, to string) {
+// bucket", on a target, such as "carts". at is when the request arrived, so that the event precedes
+// its effects.
+func (r *Recorder) RecordAction(at time.Time, user, action, to string) {
 	r.events.addOrCoalesce(api.Event{
-		At:     time.Now(),
+		At:     at,
 		Kind:   operatorAction,
 		User:   user,
 		Action: action,
@@ -183,7 +185,7 @@ func (r *Recorder) sample(now time.Time) {
 		// Counts from before the first sample cannot be attributed to any second.
 		delta = reading.deltaSince(&reading)
 	}
-	r.addToSeries(now, &delta)
+	r.addToSeries(now, &delta, state.liveNodes())
 	r.last = reading
 	r.lastAt = now
 
@@ -194,7 +196,7 @@ func (r *Recorder) sample(now time.Time) {
 }
 
 // addToSeries spreads delta over the seconds since the previous sample.
-func (r *Recorder) addToSeries(now time.Time, delta *Reading) {
+func (r *Recorder) addToSeries(now time.Time, delta *Reading, liveNodes uint64) {
 	elapsed := max(now.Unix()-r.lastAt.Unix(), 1)
 	if elapsed > maxCatchUpSeconds || r.lastAt.IsZero() {
 		elapsed = 1
@@ -209,6 +211,8 @@ func (r *Recorder) addToSeries(now time.Time, delta *Reading) {
 	}
 	for i := range uint64(elapsed) {
 		share := delta.equalShare(i, uint64(elapsed))
+		share[sampledSeconds] = 1
+		share[liveNodeSeconds] = liveNodes
 		r.seconds.add(second-i, &share)
 		r.minutes.add(second-i, &share)
 	}

@@ -319,7 +319,7 @@ func (r *Reader) TextSince(offset int) string { return r.text[offset:r.position]
 func (r *Reader) admitValue(depth int) bool {
 	r.values++
 	if r.values > maxValues {
-		r.Fail(Errorf("Item size has exceeded the maximum allowed size: there are more than %d values", maxValues))
+		r.Fail(Errorf(MessageTooLarge))
 	}
 	if depth > MaxDepth {
 		r.Fail(errTooDeep)

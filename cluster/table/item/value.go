@@ -146,8 +146,8 @@ func (v *Value) Size() int {
 
 // CheckLimits returns an error if the item is too large or too deeply nested.
 func (it Item) CheckLimits() error {
-	if size := it.Size(); size > MaxSize {
-		return Errorf("Item size has exceeded the maximum allowed size: the item has %d bytes, but the limit is %d", size, MaxSize)
+	if it.Size() > MaxSize {
+		return Errorf(MessageTooLarge)
 	}
 	for i := range it {
 		if it[i].Name == "" {

@@ -86,15 +86,25 @@ func (t *Table) StorageKey(it item.Item) (string, error) {
 
 // ParseKey is StorageKey for the parameter Key, which may have no other attributes.
 func (t *Table) ParseKey(key item.Item) (string, error) {
-	if len(key) != len(t.Key.Partition)+len(t.Key.Sort) {
-		return "", item.Errorf("The provided key element does not match the schema: the key must consist of %s", strings.Join(t.Key.Names(), " and "))
-	}
-	for attribute := range t.Key.withSizeLimits {
-		if given := key.Get(attribute.Name).Type; given.String() != attribute.Type {
-			return "", item.Errorf("The provided key element does not match the schema: %q must be of type %s, but is %s", attribute.Name, attribute.Type, given)
-		}
+	if !t.Key.Matches(key) {
+		return "", item.Errorf(item.MessageWrongKey)
 	}
 	return t.StorageKey(key)
+}
+
+// Matches reports whether key consists of the key's attributes, each with its type.
+func (k *Key) Matches(key item.Item) bool {
+	return len(key) == len(k.Partition)+len(k.Sort) && k.IsIn(key)
+}
+
+// IsIn reports whether an item has all attributes of the key, each with its type.
+func (k *Key) IsIn(it item.Item) bool {
+	for attribute := range k.withSizeLimits {
+		if it.Get(attribute.Name).Type.String() != attribute.Type {
+			return false
+		}
+	}
+	return true
 }
 
 // CheckItem returns an error if an item exceeds a limit, or has an invalid value for a key of an index.
@@ -145,7 +155,7 @@ func (index *Index) checkItem(it item.Item) error {
 		values = append(values, value.AppendStored(nil))
 	}
 	if !fields.IsSortedExactly(values...) {
-		return item.Errorf("Rondo sorts index keys of up to about 2,000 bytes, or 1,480 of binary data, and %s together are longer", strings.Join(index.Key.Names(), " and "))
+		return item.Errorf("Rondo sorts index keys of up to about 3,080 bytes, or 2,250 of binary data, and %s together are longer", strings.Join(index.Key.Names(), " and "))
 	}
 	return nil
 }

@@ -1,0 +1,16 @@
+package health
+
+import (
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/golden"
+)
+
+// Other releases read and write these encodings; see package golden.
+func TestGoldenSamples(t *testing.T) {
+	golden.Check(t, golden.JSON("report", Report{
+		Node: "n", ID: "a", UDPBlocked: []string{"b"}, PeerPortBlocked: []string{"c"},
+		Warnings: []api.Warning{{Code: "code", Nodes: []string{"n"}, Message: "message"}},
+	}))
+}
