@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/rondodb/rondo/ring"
 )
 
 // minAbsence is how long a member must hear from no other node to count as absent. It normally sends
@@ -52,7 +54,7 @@ func (c *contactLog) countAbsences() (ended uint64, ongoing bool) {
 // keeps a node alive with probes over TCP, but reports those to no delegate.
 type contactTransport struct {
 	memberlist.NodeAwareTransport
-	recordContact func()
+	recordResponse func(from ring.NodeID)
 }
 
 func (c contactTransport) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
@@ -63,7 +65,7 @@ func (c contactTransport) DialAddressTimeout(to memberlist.Address, timeout time
 	if to.Name == "" {
 		return conn, nil // a seed, which may be this node or belong to another ring
 	}
-	return contactConn{Conn: conn, recordContact: c.recordContact}, nil
+	return contactConn{Conn: conn, recordContact: func() { c.recordResponse(ring.NodeID(to.Name)) }}, nil
 }
 
 // contactConn records received data. A successful dial is no contact, because a proxy or the kernel of a

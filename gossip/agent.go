@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -55,6 +56,9 @@ type ringState struct {
 }
 
 func newAgent(config Config, stats *Stats) *agent {
+	if config.Names == nil {
+		config.Names = new(nodename.Directory)
+	}
 	return &agent{
 		config:     config,
 		log:        config.Logger,

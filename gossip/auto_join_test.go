@@ -112,7 +112,7 @@ func TestNodeJoinsAutomaticallyOnce(t *testing.T) {
 			}
 			late.adopts(l)
 		}
-		removed := "was removed from the ring: this node coordinates requests and owns no data; add it again with `rondo ring add n4`"
+		removed := `was removed from the ring: this node coordinates requests and owns no data; add it again with POST /v1/cluster/ring {"add":["n4"]} (rondo ring add n4)`
 		notReady(t, late, removed)
 		again()
 		notReady(t, late, removed)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
@@ -56,15 +57,19 @@ type Config struct {
 	// one. If both Founders and Join are empty, this node is the only founder.
 	Founders []string
 
-	// IgnoreRings lists the IDs of rings that never supersede this node's ring; see OtherRing.ID.
-	IgnoreRings []string
-
 	// HasData means that this node's store has held a key before this start; see MarkHasData.
 	HasData bool
 
 	Partitions int // of the first ring, a power of two; default 256
 	Weight     int // share in the first ring, 1 to ring.MaxWeight; default 1
 	Protocol   int // newest replica protocol version of this build, 0 to 255; announced to other nodes
+
+	// Security summarizes this node's security settings. This package only announces it.
+	Security uint8
+
+	// UnreachableFor returns for how long connections to a node's peer port have been failing, or 0. It
+	// must take no lock. It may be nil.
+	UnreachableFor func(ring.NodeID) time.Duration
 
 	// AutoJoin makes a node ask to become a member of the ring that it finds through Join, unless
 	// it has been in a ring before.
@@ -108,6 +113,9 @@ type Config struct {
 
 	Logger *slog.Logger // nil discards the logs
 	Rand   *rand.Rand   // owned by the Membership; nil seeds one at random
+
+	// Names receives the names of all nodes that this one hears of. It may be nil.
+	Names *nodename.Directory
 }
 
 // Timing of failure detection and gossip.
@@ -265,6 +273,9 @@ func (c *Config) setDefaults() {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+	if c.UnreachableFor == nil {
+		c.UnreachableFor = func(ring.NodeID) time.Duration { return 0 }
+	}
 	if c.Resolve == nil {
 		c.Resolve = func(ctx context.Context, host string) ([]net.IP, error) {
 			return net.DefaultResolver.LookupIP(ctx, "ip", host)

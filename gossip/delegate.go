@@ -26,10 +26,14 @@ func (d *delegate) NodeMeta(int) []byte {
 	return own.appendEncoded(nil, d.randomInt(maxPad+1))
 }
 
-// NotifyMsg handles a user message, which is a layoutStamp or an idClaim. memberlist reuses b.
+// NotifyMsg handles a user message, which is a layoutStamp, an echo or an idClaim. memberlist reuses b.
 func (d *delegate) NotifyMsg(b []byte) {
 	if isStamp(b) {
 		d.stamps.receiveStamp(b)
+		return
+	}
+	if isEcho(b) {
+		d.udp.receiveEcho(b)
 		return
 	}
 	d.duplicates.handleIDClaim(b)
@@ -88,10 +92,10 @@ func (d *delegate) logUndecodableMeta(n *memberlist.Node, err error) {
 	}
 	if errors.Is(err, errMetaFormat) {
 		d.log.Error("refused a node that runs an incompatible release: run the same release on all nodes",
-			"id", n.Name, "addr", n.Address(), "error", err)
+			"node", ring.NodeID(n.Name), "addr", n.Address(), "error", err)
 		return
 	}
-	d.log.Warn("ignoring a node with malformed gossip metadata", "id", n.Name, "addr", n.Address(), "error", err)
+	d.log.Warn("ignoring a node with malformed gossip metadata", "node", ring.NodeID(n.Name), "addr", n.Address(), "error", err)
 }
 
 // NotifyJoin handles a node that appeared or came back.
@@ -111,7 +115,7 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	}
 	if d.markFirstOccurrence("address " + existing.Name + other.Address()) {
 		d.log.Info("a node has a new address; the old one is used until it is declared dead",
-			"id", existing.Name, "old", existing.Address(), "new", other.Address())
+			"node", ring.NodeID(existing.Name), "old", existing.Address(), "new", other.Address())
 	}
 }
 
@@ -125,5 +129,6 @@ func (d *delegate) AckPayload() []byte {
 func (d *delegate) NotifyPingComplete(n *memberlist.Node, roundTrip time.Duration, payload []byte) {
 	d.contacts.recordContact()
 	d.table.recordAck(ring.NodeID(n.Name), roundTrip)
+	d.udp.recordResponse(ring.NodeID(n.Name))
 	d.stamps.receiveStamp(payload)
 }

@@ -22,7 +22,7 @@
 //
 //  1. either layoutManager.mu and then peerStore.mu, which are held while writing to disk; or
 //     agent.shutdownMu, then agent.updateMu, and then memberlist's own locks
-//  2. one of ringConflicts.mu, duplicateDetector.mu and stampExchange.mu
+//  2. one of ringConflicts.mu, duplicateDetector.mu, udpCheck.mu and stampExchange.mu
 //  3. nodeTable.mu
 //  4. agent.randMu or agent.loggedMu
 //
@@ -37,6 +37,7 @@
 //   - delegate.go: memberlist's callbacks
 //   - node_table.go, nodes.go: the table of nodes, its immutable views, and node health
 //   - absence.go: whether this node was cut off or paused
+//   - udp_check.go: nodes that respond only over TCP
 //   - ready.go: readiness, and the reasons for not being ready
 //   - rejoin.go, saved_peers.go: finding seeds and missing nodes
 //   - layout.go, broadcast.go: adopting, fetching and pushing layouts

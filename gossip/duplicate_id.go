@@ -110,12 +110,12 @@ func (d *duplicateDetector) evaluateIDClaim(c *idClaim) (respond bool) {
 	startedFirst := uptime > c.Uptime || uptime == c.Uptime && d.processID > c.Process
 	if startedFirst {
 		if d.markFirstOccurrence("duplicate " + c.Addr) {
-			d.log.Error("another process runs with this node's id, from a copy of its data directory; it has to be stopped", "id", d.config.Self, "addr", c.Addr)
+			d.log.Error("another process runs with this node's id, from a copy of its data directory; it has to be stopped", "addr", c.Addr)
 		}
 		return false
 	}
 
-	err := fmt.Errorf("another running node at %s has this node's id %s: the data directory was copied; stop one of the two, and give it an empty data directory", c.Addr, d.config.Self)
+	err := fmt.Errorf("another running node at %s has this node's id: the data directory was copied; stop one of the two, and give it an empty data directory", c.Addr)
 	if !d.table.markDuplicate(err) {
 		return false
 	}

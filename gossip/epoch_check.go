@@ -12,6 +12,10 @@ import (
 // A forced failover may have excluded a node while it was down. So before a node serves clients, it
 // fetches the layouts of the members of the other regions. A failover completes only after a majority
 // of some region has adopted it, so responses from half of each region prove that none has.
+//
+// Only responses from all members would prove that there was no rebuild, and a node must be able to
+// restart while another one is down. So it relies on gossip, and stops serving as soon as that announces
+// a later epoch, until it has fetched the layout.
 
 const (
 	// epochCheckTimeout is how long a node waits for that proof. A primary region must be able to
@@ -22,7 +26,7 @@ const (
 	epochCheckRetry = 200 * time.Millisecond // between requests to a member that does not respond
 	maxRequestHold  = time.Second            // how long a client request waits for the check
 
-	epochCheckReason = "asking the other regions whether a forced failover has excluded this node: retry in a few seconds, or use another node"
+	epochCheckReason = "asking other nodes whether a rebuild or a forced failover has excluded this node: retry in a few seconds, or use another node"
 )
 
 // epochCheck asks the other regions for a forced failover, once after each start.
@@ -33,7 +37,7 @@ type epochCheck struct {
 	done    chan struct{} // closed by checkEpoch
 }
 
-// AwaitEpochCheck reports whether this node has finished asking the other regions for a forced
+// AwaitEpochCheck reports whether this node has finished asking other nodes for a forced
 // failover. If it has not, AwaitEpochCheck first waits for up to a second, or until ctx ends.
 func (m *Membership) AwaitEpochCheck(ctx context.Context) bool {
 	return m.epoch.await(ctx)
@@ -43,16 +47,19 @@ func (c *epochCheck) await(ctx context.Context) bool {
 	if !c.isCheckingEpoch() {
 		return true
 	}
-	select {
-	case <-c.done:
-		return true
-	case <-ctx.Done():
-	case <-time.After(maxRequestHold):
+	ctx, cancel := context.WithTimeout(ctx, maxRequestHold)
+	defer cancel()
+	for c.isCheckingEpoch() {
+		if pacing.Sleep(ctx, epochCheckPoll) != nil {
+			return false
+		}
 	}
-	return false
+	return true
 }
 
-func (c *epochCheck) isCheckingEpoch() bool {
+func (c *epochCheck) isCheckingEpoch() bool { return c.isAskingRegions() || c.seesLaterEpoch() }
+
+func (c *epochCheck) isAskingRegions() bool {
 	select {
 	case <-c.done:
 		return false
@@ -74,7 +81,7 @@ func (c *epochCheck) checkEpoch() {
 
 	deadline := time.Now().Add(epochCheckTimeout)
 	responses := epochResponses{}
-	for c.isCheckingEpoch() {
+	for c.isAskingRegions() {
 		l := c.layout()
 		own := c.config.Region
 		if self, inRing := l.Member(c.config.Self); inRing {
@@ -92,7 +99,7 @@ func (c *epochCheck) checkEpoch() {
 		if len(silent) == 0 {
 			break
 		}
-		if time.Now().After(deadline) && !c.seesLaterEpoch(l) {
+		if time.Now().After(deadline) && !c.seesLaterEpoch() {
 			c.log.Warn("other regions do not respond; serving without them: if one has taken over by a forced failover, stop this node", "regions", silent)
 			break
 		}
@@ -144,11 +151,7 @@ func (c *epochCheck) adoptLayoutOf(ctx context.Context, id ring.NodeID) bool {
 }
 
 // seesLaterEpoch reports whether a live node announces a forced failover that this node has not fetched.
-func (c *epochCheck) seesLaterEpoch(l *ring.Layout) bool {
-	for _, n := range c.table.currentView().nodes {
-		if n.up && ring.Epoch(n.meta.Epoch) > l.Epoch() {
-			return true
-		}
-	}
-	return false
+func (c *epochCheck) seesLaterEpoch() bool {
+	l := c.layout()
+	return l != nil && c.table.currentView().newestEpoch > l.Epoch() && !c.local.isFenced()
 }

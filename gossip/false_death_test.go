@@ -3,6 +3,9 @@ package gossip
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // A node returns from a network partition and gossips that all others have died. They receive that
@@ -36,9 +39,8 @@ func TestFalseDeathIsIgnored(t *testing.T) {
 						(*delegate)(h.Membership).NotifyLeave(n)
 					}
 				}
-				if got := health(h, 2); got != Dead {
-					t.Fatalf("n2 is %s after the news, want %s", got, Dead)
-				}
+				require.False(t, h.table.currentView().nodes[testID(2)].up, "after the news")
+				assert.Equal(t, test.want, health(h, 2) == Alive, "reported as alive")
 				if got := h.Alive(testID(2)); got != test.want {
 					t.Errorf("counted on: %t, want %t", got, test.want)
 				}

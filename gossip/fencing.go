@@ -12,11 +12,11 @@ import (
 // still be running, or come back with their disks. The survivors treat them like nodes of another
 // ring. An excluded node keeps its old layout, so that its data can still be read. Once it has seen
 // the new layout it is fenced, even after a restart: it accepts no more writes, and serves only
-// reads that salvage its data.
+// reads that salvage its data. In this package, a rebuild counts as a forced failover.
 
-var errFenced = errors.New("a forced failover has excluded this node from the cluster")
+var errFenced = errors.New("a rebuild or a forced failover has excluded this node from the cluster")
 
-const fencedReason = "this node is fenced: a forced failover has excluded it from the cluster, and it serves neither reads nor writes; save any data that exists only here (rondo export --salvage), then empty its data directory and start it again"
+const fencedReason = "this node is fenced: a rebuild or a forced failover has excluded it from the cluster, and it serves neither reads nor writes; save any data that exists only here (GET /v1/export/BUCKET?salvage=true, or rondo export --salvage), then stop it and empty its data directory; start it again only if no other node has taken its place"
 
 // Fenced reports whether this node knows that a forced failover has excluded it. It never blocks.
 func (m *Membership) Fenced() bool { return m.local.isFenced() }
@@ -32,6 +32,10 @@ func (s *ringState) isFenced() bool {
 	l := s.layout.Load()
 	return l != nil && ring.Epoch(s.fencedBy.Load()) > l.Epoch()
 }
+
+// WasInRing reports whether this node may have been a member, or was joining until that was cancelled.
+// It never blocks.
+func (m *Membership) WasInRing() bool { return m.local.history.Load() != neverMember }
 
 // mayHoldDataOfEpoch reports whether this node may hold data of the epoch of its layout. A node that is
 // only waiting to join holds none, so it need not be fenced, and follows a forced failover.
@@ -69,5 +73,5 @@ func isExcludedByFailover(l *ring.Layout, id ring.NodeID, announced *nodeMeta) b
 	if l == nil || announced.ClusterID != l.ClusterID() || ring.Epoch(announced.Epoch) >= l.Epoch() {
 		return false
 	}
-	return ring.Epoch(announced.Epoch) != l.ParentEpoch() || !l.IsSurvivingMember(id)
+	return !l.AdmitsFrom(ring.Epoch(announced.Epoch), id)
 }

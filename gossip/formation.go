@@ -341,7 +341,7 @@ func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason 
 		return nil, "this node has lost its data, including its ring: it waits for a member of that ring, and does not form a new one"
 	}
 	if n := v.anyNodeWithRing(); n != nil {
-		return nil, fmt.Sprintf("%s is fenced or superseded, so the cluster exists elsewhere: waiting for a node that is in service; add the address of one to --join", n.Name)
+		return nil, fmt.Sprintf("%s is fenced or superseded, so the cluster exists elsewhere: waiting for a node that is in service; add the address of one to --join (RONDO_JOIN)", n.Name)
 	}
 	if !lm.config.isFounder() {
 		return nil, lm.notFounderReason()
@@ -360,7 +360,7 @@ func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason 
 		return nil, fmt.Sprintf("%d founders see each other and are about to form a ring: %s", len(newNodes), lm.table.namesOf(newNodes))
 	}
 	if !seedsTried {
-		return nil, "asking the addresses in --join for an existing cluster before forming a ring"
+		return nil, "asking the addresses in --join (RONDO_JOIN) for an existing cluster before forming a ring"
 	}
 	if newNodes[0] != self {
 		return nil, fmt.Sprintf("%d founders see each other: %s; waiting for %s to propose the ring", len(newNodes), lm.table.namesOf(newNodes), lm.table.nameOf(newNodes[0]))
@@ -370,11 +370,11 @@ func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason 
 
 // notFounderReason says what a new node that is not a founder waits for.
 func (lm *layoutManager) notFounderReason() string {
-	role := "this node has no --founders, so it only joins an existing cluster. For a new cluster, name its first nodes with --founders"
+	role := "this node has no --founders (RONDO_FOUNDERS), so it only joins an existing cluster. For a new cluster, name its first nodes with --founders"
 	if len(lm.config.Founders) > 0 {
-		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster. If it is meant to be a founder, correct --name or --founders", lm.config.Name, formatList(lm.config.Founders))
+		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster. If it is meant to be a founder, correct --name (RONDO_NAME) or --founders (RONDO_FOUNDERS)", lm.config.Name, formatList(lm.config.Founders))
 	}
-	return fmt.Sprintf("no ring found yet: %s. Check that --join (%s) has the gossip address of a running node (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file", role, strings.Join(lm.config.Join, ","), lm.config.Cluster)
+	return fmt.Sprintf("no ring found yet: %s. Check that --join (%s) has the gossip address of a running node (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file. The variables are RONDO_JOIN, RONDO_CLUSTER and RONDO_SECRET_FILE", role, strings.Join(lm.config.Join, ","), lm.config.Cluster)
 }
 
 // formationObstacle returns why these founders cannot form a ring yet, or "" if they can.
@@ -387,11 +387,11 @@ func (lm *layoutManager) formationObstacle(v *view, newNodes []ring.NodeID) stri
 		n := v.nodes[id]
 		switch {
 		case n.meta.FoundersHash != own.FoundersHash:
-			return fmt.Sprintf("%s was started with different --founders than this node (%s): they must be equal to form a ring", n.Name, formatList(lm.config.Founders))
+			return fmt.Sprintf("%s was started with different --founders (RONDO_FOUNDERS) than this node (%s): they must be equal to form a ring", n.Name, formatList(lm.config.Founders))
 		case n.meta.Partitions != own.Partitions:
-			return fmt.Sprintf("%s was started with --partitions %d and this node with %d: they must be equal to form a ring", n.Name, n.meta.Partitions, own.Partitions)
+			return fmt.Sprintf("%s was started with --partitions %d (RONDO_PARTITIONS) and this node with %d: they must be equal to form a ring", n.Name, n.meta.Partitions, own.Partitions)
 		case names[n.Name]:
-			return fmt.Sprintf("two new nodes are named %s: give each its own --name to form a ring", n.Name)
+			return fmt.Sprintf("two new nodes are named %s: give each its own --name (RONDO_NAME) to form a ring", n.Name)
 		case n.meta.NewNodesHash == 0:
 			return fmt.Sprintf("%s has lost its data, and may have been in a ring: it does not form a new one until its loss is accepted", n.Name)
 		case n.meta.hasAcceptedProposal():
@@ -405,7 +405,7 @@ func (lm *layoutManager) formationObstacle(v *view, newNodes []ring.NodeID) stri
 	missing := slices.DeleteFunc(slices.Clone(lm.config.Founders), func(name string) bool { return names[name] })
 	switch {
 	case len(missing) > 0:
-		return fmt.Sprintf("waiting for an existing cluster, or for the remaining founders of a new one: %s. If they are running, check their --name, that --join has their gossip addresses, and that all nodes have the same cluster secret and --cluster name", formatList(missing))
+		return fmt.Sprintf("waiting for an existing cluster, or for the remaining founders of a new one: %s. If they are running, check their --name (RONDO_NAME), that --join (RONDO_JOIN) has their gossip addresses, and that all nodes have the same cluster secret and --cluster name (RONDO_CLUSTER)", formatList(missing))
 	case len(busy) > 0:
 		return fmt.Sprintf("waiting for %s to resolve an earlier proposal to form a ring", lm.table.namesOf(busy))
 	case len(disagreeing) > 0:

@@ -14,7 +14,7 @@ func TestGoldenSamples(t *testing.T) {
 	meta := nodeMeta{
 		Flags: flagWantsToJoin, Weight: 2, FoundersHash: 3, SupersededBy: 10, Partitions: 256, LayoutVersion: 4, LayoutHash: 5, SettingsVersion: 6,
 		NewNodesHash: 7, Process: 8, Epoch: 9, Protocol: 1, Name: "n", Region: "r", Zone: "z", HTTPAddr: "h:1", PeerAddr: "p:2",
-		Version: "v", ClusterID: "c", Secret: "abcd",
+		Version: "v", ClusterID: "c", Secret: "abcd", Security: 0x84,
 	}
 	stamp := &layoutStamp{node: node, process: 2, position: layoutPosition{epoch: 3, revision: 4}, hash: 5}
 	readStamp := func(b []byte) (*layoutStamp, error) {
@@ -34,8 +34,10 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Exact("layout query", stamp, stamp.encode(stampQuery), readStamp),
 		golden.JSON("ring summary", ringSummary{
 			Ring: 1, Founding: ring.Founding{Time: time.Unix(2, 0).UTC(), Founders: []string{"f"}}, Node: "n", Addr: "g:3",
-			Live: []string{"n"}, Missing: []string{"f"}, HasMajority: true, HasData: true, OutOfService: true, SeeksCluster: true,
+			Started: time.Unix(4, 0).UTC(), Live: []string{"n"}, Missing: []string{"f"}, HasMajority: true, HasData: true, OutOfService: true, SeeksCluster: true,
 		}),
+		golden.Bytes("echo request", encodeEcho(echoRequest, node)),
+		golden.Bytes("echo response", encodeEcho(echoResponse, node)),
 		golden.JSON("ID claim", idClaim{ID: node, Process: 1, Echo: 2, Uptime: 3, Addr: "g:3"}),
 
 		golden.JSON("formation accept", formRequest{Proposer: node, Ballot: 1, Layout: []byte("layout")}),

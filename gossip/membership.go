@@ -30,6 +30,7 @@ type Membership struct {
 	table      *nodeTable
 	peers      *peerStore
 	stamps     *stampExchange
+	udp        *udpCheck
 	conflicts  *ringConflicts
 	duplicates *duplicateDetector
 	rejoiner   *rejoiner
@@ -60,6 +61,7 @@ func (m *Membership) createParts(a *agent) {
 	m.contacts = &contactLog{agent: a}
 	m.table = newNodeTable(a)
 	m.peers = &peerStore{agent: a, table: m.table, mu: make(chanMutex, 1)}
+	m.udp = &udpCheck{agent: a, table: m.table}
 	m.stamps = &stampExchange{agent: a, table: m.table}
 	m.conflicts = &ringConflicts{agent: a, table: m.table, met: map[uint64]metRing{}}
 	m.duplicates = &duplicateDetector{agent: a, table: m.table, failed: make(chan error, 1)}
@@ -120,6 +122,7 @@ func (m *Membership) Open() error {
 	}
 
 	m.loops.Go(m.announceLoop)
+	m.loops.Go(m.udp.echoLoop)
 	m.loops.Go(m.rejoiner.joinLoop)
 	m.loops.Go(m.layouts.layoutLoop)
 	m.loops.Go(m.epoch.checkEpoch)
@@ -150,7 +153,11 @@ func (m *Membership) openTransport() (memberlist.Transport, error) {
 	if m.config.Identity != nil {
 		wrapped = m.startSecureTransport(wrapped)
 	}
-	return contactTransport{NodeAwareTransport: wrapped, recordContact: m.contacts.recordContact}, nil
+	recordResponse := func(from ring.NodeID) {
+		m.contacts.recordContact()
+		m.table.recordStreamResponse(from)
+	}
+	return contactTransport{NodeAwareTransport: wrapped, recordResponse: recordResponse}, nil
 }
 
 // startMemberlist records this node's address, and starts memberlist on the transport.

@@ -17,7 +17,7 @@ import (
 //	  settings 8 · hash of the visible founders 8 · process 8 · epoch 8 ·
 //	  hash of the named founders 8 · superseding ring 8 · protocol 1 ·
 //	name, region, zone, HTTP address, peer address, version, cluster identity, each with a 1-byte length ·
-//	padding and the fingerprints of the cluster secret, likewise
+//	padding and the fingerprints of the cluster secret, likewise · security settings 1
 //
 // A change of the settings alone is not announced here, so the layout hash and the settings version may
 // be those of an earlier revision; see layoutStamp.
@@ -57,6 +57,8 @@ type nodeMeta struct {
 	// Secret holds the fingerprints of the lines of the cluster secret that the node accepts, 4 bytes
 	// each. The node uses the first. It is "" if the node has no secret.
 	Secret string `json:"-"`
+
+	Security uint8 `json:"-"` // see Config.Security; 0 if the node does not announce it
 }
 
 const (
@@ -69,7 +71,7 @@ const (
 	flagDraining     = 1 << iota // shutting down
 	flagAccepted                 // has no ring, and has accepted a proposal to form one
 	flagWantsToJoin              // asks to become a member
-	flagHasData                  // its ring has users or bucket settings, or a member has held a key at some time
+	flagHasData                  // a member of its ring has held a key at some time
 	flagOutOfService             // see Membership.OutOfService
 )
 
@@ -120,7 +122,8 @@ func (m *nodeMeta) appendEncoded(b []byte, pad int) []byte {
 	b = append(b, byte(pad))
 	b = append(b, make([]byte, pad)...)
 	b = append(b, byte(len(m.Secret)))
-	return append(b, m.Secret...)
+	b = append(b, m.Secret...)
+	return append(b, m.Security)
 }
 
 // decodeMeta decodes a node's metadata, and skips fields that later releases append. It does not
@@ -156,6 +159,9 @@ func decodeMeta(b []byte) (nodeMeta, error) {
 		if s != &m.Secret && !utf8.ValidString(*s) {
 			return nodeMeta{}, fmt.Errorf("%w: not UTF-8", errMeta)
 		}
+	}
+	if len(rest) > 0 {
+		m.Security = rest[0]
 	}
 
 	if err := m.validate(); err != nil {

@@ -33,6 +33,7 @@ func someMeta(t *rapid.T) nodeMeta {
 		Zone:     text("zone", 0),
 		HTTPAddr: "[::1]:7070", PeerAddr: "node-1.example:7071", Version: text("build", 0),
 		Protocol: rapid.Byte().Draw(t, "protocol"),
+		Security: rapid.Byte().Draw(t, "security"),
 		Secret:   strings.Repeat(string(rapid.SliceOfN(rapid.Byte(), fingerprintSize, fingerprintSize).Draw(t, "line")), rapid.IntRange(0, maxSecretLines).Draw(t, "lines")),
 	}
 	if m.LayoutVersion > 0 {
@@ -54,7 +55,7 @@ func TestMetaRoundTrip(t *testing.T) {
 		got, err = decodeMeta(later)
 		require.NoError(t, err, "later release")
 		require.Equal(t, want, got, "later release")
-		_, err = decodeMeta(b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")])
+		_, err = decodeMeta(b[:rapid.IntRange(0, len(b)-2).Draw(t, "cut")]) // the last field is optional
 		require.Error(t, err, "a cut description was read")
 	})
 }
@@ -64,12 +65,12 @@ func TestMetaGoldenBytes(t *testing.T) {
 	m := nodeMeta{
 		Flags: flagWantsToJoin, Weight: 2, FoundersHash: 3, SupersededBy: 10, Partitions: 256, LayoutVersion: 4, LayoutHash: 5,
 		SettingsVersion: 6, NewNodesHash: 7, Process: 8, Epoch: 9, Protocol: 1, Name: "n", Region: "r", Zone: "z", HTTPAddr: "h:1",
-		PeerAddr: "p:2", Version: "v", ClusterID: "c", Secret: "abcd",
+		PeerAddr: "p:2", Version: "v", ClusterID: "c", Secret: "abcd", Security: 0x84,
 	}
 	const want = "02" + "04" + "0002" + "00000100" + "0000000000000004" + "0000000000000005" +
 		"0000000000000006" + "0000000000000007" + "0000000000000008" + "0000000000000009" +
 		"0000000000000003" + "000000000000000a" + "01" +
-		"016e" + "0172" + "017a" + "03683a31" + "03703a32" + "0176" + "0163" + "0100" + "0461626364"
+		"016e" + "0172" + "017a" + "03683a31" + "03703a32" + "0176" + "0163" + "0100" + "0461626364" + "84"
 	b := m.appendEncoded(nil, 1)
 	if got := hex.EncodeToString(b); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)

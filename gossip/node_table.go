@@ -58,6 +58,7 @@ func newNodeTable(a *agent) *nodeTable {
 			PeerAddr:     a.config.PeerAddr,
 			Version:      a.config.Version,
 			Protocol:     uint8(a.config.Protocol),
+			Security:     a.config.Security,
 		},
 	}
 }
@@ -70,6 +71,29 @@ func (t *nodeTable) refresh() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.rebuildView()
+}
+
+// publishNames updates Config.Names from the view that is about to replace the current one. The names
+// in the layout, which may be nil, take precedence. The caller holds mu.
+func (t *nodeTable) publishNames(next *view, l *ring.Layout) {
+	for id, n := range next.nodes {
+		if isMemberOrJoining(l, id) {
+			member, _ := l.Member(id)
+			t.config.Names.Set(id, member.Name, true)
+		} else {
+			t.config.Names.Set(id, n.Name, n.up)
+		}
+	}
+
+	previous := t.currentView()
+	if previous == nil {
+		return
+	}
+	for id, n := range previous.nodes {
+		if next.nodes[id] == nil {
+			t.config.Names.Set(id, n.Name, false)
+		}
+	}
 }
 
 // ownMeta returns a copy of this node's metadata.
@@ -176,11 +200,19 @@ func (t *nodeTable) stopReason() string {
 	return ""
 }
 
-// recordAck records that a node has acknowledged this node's own probe.
+// recordAck records that a node has acknowledged this node's own probe over UDP.
 func (t *nodeTable) recordAck(id ring.NodeID, roundTrip time.Duration) {
 	if n := t.currentView().nodes[id]; n != nil && n.lastAck != nil {
 		n.lastAck.Store(t.monotonicNanos())
 		n.roundTrip.Store(int64(roundTrip))
+	}
+}
+
+// recordStreamResponse counts a response over TCP like an ack. It ignores a dead node, because another
+// one may have its address by now.
+func (t *nodeTable) recordStreamResponse(id ring.NodeID) {
+	if n := t.currentView().nodes[id]; n != nil && n.up && n.lastAck != nil {
+		n.lastAck.Store(t.monotonicNanos())
 	}
 }
 
@@ -189,6 +221,9 @@ func (t *nodeTable) admitNode(n *memberlist.Node, announced *nodeMeta) error {
 	id := ring.NodeID(n.Name)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.currentView().nodes[id] == nil {
+		t.config.Names.Set(id, announced.Name, false) // a refused node never enters the view
+	}
 	if isExcludedByFailover(t.layout(), id, announced) {
 		t.recordExcludedNode(n, announced)
 		return errExcluded
@@ -222,7 +257,7 @@ func (t *nodeTable) recordExcludedNode(n *memberlist.Node, announced *nodeMeta) 
 		t.rebuildView()
 	}
 	if t.markFirstOccurrence("left out " + n.Name) {
-		t.log.Warn("refused a node that a forced failover has excluded: it can only rejoin with an empty data directory", "id", n.Name, "name", announced.Name, "addr", n.Address())
+		t.log.Warn("refused a node that a rebuild or a forced failover has excluded: it can only rejoin with an empty data directory", "node", ring.NodeID(n.Name), "addr", n.Address())
 	}
 }
 
@@ -241,8 +276,8 @@ func (t *nodeTable) recordForeignNode(n *memberlist.Node, announced *nodeMeta) {
 		t.rebuildView()
 	}
 	if t.markFirstOccurrence("other ring " + n.Name) {
-		t.log.Error("refused a node of another ring that has the same cluster name: see rondo status",
-			"id", n.Name, "name", announced.Name, "addr", n.Address())
+		t.log.Error("refused a node of another ring that has the same cluster name: see GET /v1/cluster/health (rondo status)",
+			"node", ring.NodeID(n.Name), "addr", n.Address())
 	}
 }
 
@@ -337,9 +372,9 @@ func (t *nodeTable) logLiveness(id ring.NodeID, e *entry) {
 	case e.up:
 		message = "node is alive"
 	case e.meta.isDraining():
-		message = "node has left"
+		message = "node was stopped"
 	}
-	t.log.Info(message, "name", e.meta.Name, "id", id, "gossip", e.gossipAddr, "member", isMemberOrJoining(t.layout(), id))
+	t.log.Info(message, "node", id, "gossip", e.gossipAddr, "member", isMemberOrJoining(t.layout(), id))
 }
 
 // warnIfDuplicateName warns if two live nodes have the same name. The caller holds mu.
@@ -361,7 +396,7 @@ func (t *nodeTable) warnIfDuplicateName(id ring.NodeID, e *entry) {
 	}
 	pair := string(min(id, duplicate) + max(id, duplicate))
 	if t.markFirstOccurrence("name " + pair) {
-		t.log.Warn("two live nodes have the same name; use their ids to distinguish them", "name", e.meta.Name, "ids", []ring.NodeID{id, duplicate})
+		t.log.Warn("two live nodes have the same name; GET /v1/cluster lists their IDs", "nodes", []ring.NodeID{id, duplicate})
 	}
 }
 
@@ -388,5 +423,5 @@ func (t *nodeTable) reportSplitBrain(name string, id ring.NodeID, hash uint64, l
 	}
 	t.stats.LayoutAlarms.Add(1)
 	t.log.Error("split brain: a node has a different layout with the same version; nothing is merged",
-		"node", name, "id", id, "version", l.Version(), "its_hash", fmt.Sprintf("%016x", hash), "hash", fmt.Sprintf("%016x", l.Hash()))
+		"node", name, "version", l.Version(), "its_hash", fmt.Sprintf("%016x", hash), "hash", fmt.Sprintf("%016x", l.Hash()))
 }

@@ -10,11 +10,12 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// Health of a node.
+// Health of a node. It is down unless it is Alive: this node's requests to it fail, so it counts in no
+// quorum. Only a Dead one is ever removed or replaced automatically.
 const (
-	Alive   = "alive"
-	Suspect = "suspect" // alive according to gossip, but has not acknowledged this node's probes for a while
-	Dead    = "dead"
+	Alive       = "alive"
+	Unreachable = "unreachable" // gossip reports it as running, but this node cannot connect to its peer port
+	Dead        = "dead"        // see Membership.Alive
 )
 
 // Node describes a node of the cluster.
@@ -31,7 +32,7 @@ type Node struct {
 
 	Version     string // of the build
 	Weight      int
-	Health      string // Alive, Suspect or Dead
+	Health      string // Alive, Unreachable or Dead
 	Draining    bool   // shutting down, or stopped cleanly
 	Member      bool   // in the Members of the current layout
 	Joining     bool   // not a member yet, but will be after the ring change in progress
@@ -45,9 +46,15 @@ type Node struct {
 	// the first. It is nil if the node has no secret, or has not been seen.
 	Secret []string
 
+	// Security is the node's Config.Security, or 0 if that is unknown.
+	Security uint8
+
 	// DeadFor is how long the node has been dead: since its death, or since this process opened its
 	// membership if it has not seen the node. It is 0 if the node is not dead.
 	DeadFor time.Duration
+
+	// UnreachableFor is how long the node has been Unreachable, or 0 if it is not.
+	UnreachableFor time.Duration
 }
 
 // entry is what gossip or the disk says about another node.
@@ -58,8 +65,8 @@ type entry struct {
 	changedAt  time.Time     // when up changed; zero if loaded from disk
 	lastSeen   time.Time     // when the node was last known to be up
 	longLived  bool          // it was up for longer than it takes to detect a dead node
-	lastAck    *atomic.Int64 // monotonicNanos of its last probe ack; nil if it was never up
-	roundTrip  *atomic.Int64 // of that probe, in nanoseconds; nil if lastAck is
+	lastAck    *atomic.Int64 // monotonicNanos of its last response, over UDP or TCP; nil if it was never up
+	roundTrip  *atomic.Int64 // of its last probe over UDP, in nanoseconds; nil if lastAck is
 
 	// stamp holds the last stamp of the node; see currentStamp. It is shared with all views, and is nil
 	// if the node is known only from disk.
@@ -72,6 +79,8 @@ type view struct {
 	ids       []ring.NodeID              // the keys of nodes, sorted
 	livePeers int                        // number of live nodes other than this one
 	openedAt  time.Time                  // when this process started to listen
+
+	newestEpoch ring.Epoch // the latest that another live node announces
 }
 
 // nodeState is one node in a view.
@@ -99,6 +108,7 @@ func (t *nodeTable) rebuildView() {
 	v.nodes[t.config.Self].meta = t.own
 
 	t.peersDirty = true
+	t.publishNames(v, l)
 	t.view.Store(v)
 	t.wakeLayout.Notify()
 	t.changes.Notify()
@@ -140,6 +150,7 @@ func (t *nodeTable) buildView(l *ring.Layout) *view {
 		v.nodes[id] = n
 		if n.up {
 			v.livePeers++
+			v.newestEpoch = max(v.newestEpoch, ring.Epoch(n.meta.Epoch))
 		}
 	}
 	self := entry{meta: t.own, gossipAddr: t.ownAddr, up: true}
@@ -155,7 +166,6 @@ func (t *nodeTable) buildView(l *ring.Layout) *view {
 					Region: member.Region,
 					Zone:   member.Zone,
 					Weight: member.Weight,
-					Health: Dead,
 				}}
 				v.nodes[member.ID] = n
 			}
@@ -167,9 +177,9 @@ func (t *nodeTable) buildView(l *ring.Layout) *view {
 	return v
 }
 
-// snapshot returns a copy of the entry for a view.
+// snapshot returns a copy of the entry for a view. withHealth completes it.
 func (e *entry) snapshot(id ring.NodeID) *nodeState {
-	n := &nodeState{
+	return &nodeState{
 		Node: Node{
 			ID:            id,
 			Name:          e.meta.Name,
@@ -180,18 +190,14 @@ func (e *entry) snapshot(id ring.NodeID) *nodeState {
 			GossipAddr:    e.gossipAddr,
 			Version:       e.meta.Version,
 			Weight:        int(e.meta.Weight),
-			Health:        Dead,
 			Draining:      e.meta.isDraining(),
 			LayoutVersion: e.meta.LayoutVersion,
 			WantsToJoin:   e.meta.wantsToJoin(),
 			Secret:        e.meta.fingerprints(),
+			Security:      e.meta.Security,
 		},
 		entry: *e,
 	}
-	if e.up {
-		n.Health = Alive
-	}
-	return n
 }
 
 // foundersWithoutRing lists the live founders that have no ring, by id. It may include this node.
@@ -223,15 +229,17 @@ func hashList[S ~string](list []S) uint64 {
 // they refute it. Alive never blocks.
 func (m *Membership) Alive(id ring.NodeID) bool {
 	n := m.table.currentView().nodes[id]
+	return n != nil && m.table.isAlive(n)
+}
+
+func (t *nodeTable) isAlive(n *nodeState) bool {
 	switch {
-	case n == nil:
-		return false
 	case n.up:
 		return true
 	case n.lastAck == nil || n.Draining:
 		return false
 	}
-	return m.monotonicNanos()-n.lastAck.Load() < int64(probeGrace)
+	return t.monotonicNanos()-n.lastAck.Load() < int64(probeGrace)
 }
 
 // PeerAddrOf returns the address of the node's replica protocol, even if the node is dead. It never
@@ -284,28 +292,34 @@ func (m *Membership) RoundTrip(id ring.NodeID) time.Duration {
 	return time.Duration(n.roundTrip.Load())
 }
 
-// withHealth adds how long a dead node has been dead, and marks a live node as Suspect if it
-// has not acknowledged a probe for two rounds.
+// withHealth adds the parts of a node's description that change without a new view.
 func (t *nodeTable) withHealth(v *view, n *nodeState) Node {
 	out := n.Node
-	if !n.up {
+	if !t.isAlive(n) {
 		since := n.changedAt
 		if since.IsZero() {
 			since = v.openedAt
 		}
+		out.Health = Dead
 		out.DeadFor = max(time.Since(since), 1)
+		return out
 	}
-	list := t.list.Load()
-	if n.up && n.lastAck != nil && list != nil {
-		// memberlist probes one node per interval, and slows down when its own health is poor.
-		round := time.Duration(v.livePeers) * probeInterval * time.Duration(list.GetHealthScore()+1)
-		sinceAck := time.Duration(t.monotonicNanos() - n.lastAck.Load())
-		if sinceAck > max(2*round, minSuspect) {
-			out.Health = Suspect
-		}
+
+	out.Health = Alive
+	out.UnreachableFor = t.unreachableFor(n.ID, &n.entry)
+	if out.UnreachableFor > 0 {
+		out.Health = Unreachable
 	}
 	return out
 }
 
-// minSuspect is the shortest time without a probe ack after which a node is Suspect.
-const minSuspect = 2 * time.Second
+// unreachableFor returns Node.UnreachableFor of a node that is not dead. Dials must fail for as long as
+// probes must, so that a quick restart is no outage.
+func (t *nodeTable) unreachableFor(id ring.NodeID, e *entry) time.Duration {
+	failing := t.config.UnreachableFor(id) - probeGrace
+	if failing <= 0 {
+		return 0
+	}
+	// The dials to a node that has just returned have been failing since it died.
+	return max(min(failing, time.Since(e.changedAt)), 1)
+}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -196,28 +197,30 @@ func TestDeadMembersStayListed(t *testing.T) {
 	})
 }
 
-// A node that this one cannot reach, while others can, is alive and shown as suspect, until it
-// answers again.
-func TestSuspectIsShown(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		hosts := c.formed()
-		health := func(want string) func() string {
-			return func() string {
-				n, _ := hosts[0].Node(testID(3))
-				if !hosts[0].Alive(n.ID) {
-					t.Error("a suspect is not alive")
+func TestDeparturesMakeNoOtherNodeDown(t *testing.T) {
+	for name, depart := range map[string]func(*host){"stopped": (*host).stop, "killed": (*host).kill} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(c *cluster) {
+				hosts := c.formedOf(9)
+				staying := hosts[:3]
+				time.Sleep(20 * time.Second)
+
+				var departures sync.WaitGroup
+				defer departures.Wait()
+				for _, h := range hosts[3:] {
+					departures.Go(func() { depart(h) })
 				}
-				if n.Health != want {
-					return n.Health
+				for range 600 {
+					time.Sleep(100 * time.Millisecond)
+					for _, h := range staying {
+						for n := 1; n <= len(staying); n++ {
+							require.Equal(c.t, Alive, health(h, n), "n%d as %s sees it", n, h.conf.Name)
+						}
+					}
 				}
-				return ""
-			}
-		}
-		c.net.Cut(hosts[0].ip, hosts[2].ip)
-		c.within(15*time.Second, "suspicion", health(Suspect))
-		c.net.HealAll()
-		c.within(15*time.Second, "recovery", health(Alive))
-	})
+			})
+		})
+	}
 }
 
 func TestLeaveIsAnnouncedAtOnce(t *testing.T) {

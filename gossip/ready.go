@@ -32,6 +32,8 @@ func (m *Membership) Ready() (bool, string) {
 		return false, reason
 	case m.epoch.isCheckingEpoch():
 		return false, epochCheckReason
+	case l.IsMember(m.config.Self) && l.IsRebuild() && m.table.isIsolated(l):
+		return false, "the cluster is being rebuilt, and quorum requests fail until that is complete: see GET /v1/cluster/health"
 	case l.IsMember(m.config.Self) && m.table.isIsolated(l):
 		members := "members"
 		if len(l.Regions()) > 1 {
@@ -44,6 +46,16 @@ func (m *Membership) Ready() (bool, string) {
 		return false, fmt.Sprintf("joining ring %d: this node is receiving its data", l.Version())
 	}
 	return false, m.notMemberReason(l)
+}
+
+// IsServingMember reports whether this node is a member that serves requests, however few of the
+// others it reaches. If not, Ready gives the reason.
+func (m *Membership) IsServingMember() bool {
+	if m.table.stopReason() != "" || m.OutOfService() || m.epoch.isCheckingEpoch() {
+		return false
+	}
+	l := m.layout()
+	return l != nil && l.IsMember(m.config.Self)
 }
 
 // isIsolated reports whether this node reaches too few members of its region for most quorums: fewer
@@ -60,8 +72,12 @@ func (t *nodeTable) isIsolated(l *ring.Layout) bool {
 		if e == nil {
 			return false
 		}
-		recentlyUp := !e.changedAt.IsZero() && time.Since(e.changedAt) < isolatedAfter
-		return e.up || recentlyUp
+		if e.up {
+			return t.unreachableFor(id, e) < isolatedAfter
+		}
+		// A node that was unreachable before it died gets no second grace period.
+		diedRecently := !e.changedAt.IsZero() && time.Since(e.changedAt) < isolatedAfter
+		return diedRecently && t.config.UnreachableFor(id) < probeGrace+isolatedAfter
 	})
 	return up < max((members+1)/2, min(members, 2))
 }
@@ -82,19 +98,14 @@ func (m *Membership) describeUnreachable() string {
 }
 
 // unreachableAdvice says what to do about nodes that do not respond.
-const unreachableAdvice = ": if they are running, check the network, or start them with an --advertise address that this node can reach"
+const unreachableAdvice = ": if they are running, check the network, or start them with an --advertise address (RONDO_ADVERTISE) that this node can reach; if their addresses have changed, restart this node with the new ones in --join (RONDO_JOIN)"
 
 // isolatedAfter is how long a member must be down before it counts as unreachable, so that a
 // flapping link does not affect readiness.
 const isolatedAfter = 5 * time.Second
 
 // nameOf returns a node's name, or its id if the name is unknown.
-func (t *nodeTable) nameOf(id ring.NodeID) string {
-	if n := t.currentView().nodes[id]; n != nil && n.Name != "" {
-		return n.Name
-	}
-	return string(id)
-}
+func (t *nodeTable) nameOf(id ring.NodeID) string { return t.config.Names.Name(id) }
 
 // namesOf lists the names of nodes for a message.
 func (t *nodeTable) namesOf(ids []ring.NodeID) string { return formatNodeList(ids, t.nameOf) }

@@ -52,6 +52,7 @@ func TestIsolatedNodeIsNotReady(t *testing.T) {
 				}
 				if !ok && name != "stopped in order" {
 					assert.Contains(t, why, "n1 (peer 10.0.0.1:7071, gossip 10.0.0.1:7072)")
+					assert.Contains(t, why, "RONDO_JOIN", "the others may have moved")
 				}
 				if name != "cut off" {
 					return

@@ -184,7 +184,7 @@ func (r *rejoiner) logJoinOutcome(reached int, err error) {
 			r.loggedAt = time.Now()
 			reason := lastLine(err)
 			if strings.HasSuffix(reason, "EOF") || strings.HasSuffix(reason, "connection reset by peer") {
-				reason += ": check that this is its gossip port, and that it has the same --cluster and --secret-file"
+				reason += ": check that this is its gossip port, and that it has the same --cluster (RONDO_CLUSTER) and --secret-file (RONDO_SECRET_FILE)"
 			}
 			r.log.Warn("cannot reach any peer; retrying", "join", r.config.Join, "cluster", r.config.Cluster, "reason", reason)
 		}
@@ -294,7 +294,7 @@ func (r *rejoiner) warnIfLoopbackAddress(seeds []string) {
 	for _, seed := range seeds {
 		if host, _, err := net.SplitHostPort(seed); err == nil && !net.ParseIP(host).IsLoopback() {
 			r.warnedLoopback = true
-			r.log.Warn("this node advertises a loopback address, which its seeds cannot reach: set --advertise", "gossip", r.table.ownAddress(), "join", seed)
+			r.log.Warn("this node advertises a loopback address, which its seeds cannot reach: set --advertise (RONDO_ADVERTISE)", "gossip", r.table.ownAddress(), "join", seed)
 			return
 		}
 	}

@@ -16,7 +16,8 @@ import (
 // Two rings with one cluster name are never merged. A node reports every other ring that it meets,
 // and ring_summary.go decides whether that ring supersedes its own. If so, the node tells the other
 // nodes of its ring, and all of them stay out of service, even after a restart. If the superseded
-// ring holds no data, its nodes forget it and follow the other one. Otherwise an operator must decide.
+// ring has never held a key, its nodes forget it and follow the other one. Otherwise an operator must
+// save its keys.
 
 // OtherRing describes another ring with this node's cluster name.
 type OtherRing struct {
@@ -54,13 +55,13 @@ const (
 
 	maxOtherRings = 16 // that are reported
 
-	// discoveryTime is how long after its start a node may not have found a live member yet.
-	discoveryTime = 2 * streamTimeout
-
 	// leaveRingDelay is how long a ring is out of service before its nodes forget it. It is longer than
 	// any request.
 	leaveRingDelay = 70 * time.Second
 )
+
+// GiveUpRingAdvice tells an operator how to move the nodes of one ring to the other.
+const GiveUpRingAdvice = "to give up a ring, list its buckets with GET /v1/buckets on one of its nodes, and save those that you need with GET /v1/export/BUCKET?salvage=true; then stop all its nodes, empty their data directories, and start them with --join (RONDO_JOIN)"
 
 func formatRingID(id uint64) string { return fmt.Sprintf("%016x", id) }
 
@@ -99,13 +100,13 @@ func (m *Membership) SupersededBy() (id, message string) {
 	var advice string
 	switch {
 	case m.table.currentView().nodes[m.config.Self].meta.hasData():
-		advice = fmt.Sprintf("save each bucket (rondo export --salvage BUCKET FILE --node %s), and if the other ring has a live majority, stop this ring's nodes, empty their data directories, and start them with --join", m.config.HTTPAddr)
+		advice = GiveUpRingAdvice
 	case len(m.config.Join) == 0:
-		advice = "it holds no data: restart this node with --join and the address of a node of the cluster"
+		advice = "it holds no keys: restart this node with --join (RONDO_JOIN) and the address of a node of the cluster"
 	default:
-		advice = "its running nodes hold no data, and rejoin the cluster within minutes once all its nodes are running: start the others, which may hold data, or if they are lost, empty the data directories of the running ones"
+		advice = "its running nodes hold no keys, and rejoin the cluster within minutes once all its nodes are running: start the others, which may hold keys, or if they are lost, empty the data directories of the running ones"
 	}
-	return id, fmt.Sprintf("this node is in a second ring of cluster %s, which formed when its nodes started empty without reaching the cluster; it is superseded by ring %s and serves neither reads nor writes; %s; to keep this ring instead, restart its nodes with --ignore-rings %s; see \"Split brain\" in docs/operations/data-recovery.md", m.config.Cluster, id, advice, id)
+	return id, fmt.Sprintf("this node is in a second ring of cluster %s, which formed when its nodes started empty without reaching the cluster; it is superseded by ring %s and serves neither reads nor writes; %s; see \"Split brain\" in docs/operations/data-recovery.md", m.config.Cluster, id, advice)
 }
 
 // OtherRings lists the other rings that this node has met within the last minute, sorted by ID.
@@ -179,14 +180,14 @@ func (c *ringConflicts) saveSuperseded() {
 	c.saved = true
 }
 
-// loadSuperseded reads whether this ring is superseded, and clears the record if the operator has
-// decided to keep the ring.
+// loadSuperseded reads whether this ring is superseded. A node that has lost its layout clears the
+// record, which must not apply to its next ring.
 func (c *ringConflicts) loadSuperseded() error {
 	by, err := c.loadNumber(metaSuperseded)
 	if err != nil || by == 0 {
 		return err
 	}
-	if c.layout() != nil && !slices.Contains(c.config.IgnoreRings, formatRingID(by)) {
+	if c.layout() != nil {
 		c.table.restoreSuperseded(by)
 		c.saved = true
 		return nil
@@ -231,6 +232,7 @@ func (t *nodeTable) summarizeRing(l *ring.Layout) *ringSummary {
 		Founding:     l.Founding(),
 		Node:         t.config.Name,
 		Addr:         t.ownAddr,
+		Started:      t.openedAt,
 		HasData:      t.own.hasData(),
 		OutOfService: t.isOutOfService(),
 		SeeksCluster: alwaysAlone && len(t.config.Join) > 0,
@@ -250,10 +252,14 @@ func (t *nodeTable) summarizeRing(l *ring.Layout) *ringSummary {
 	for _, removed := range l.AutoRemovedMembers() {
 		recorded = append(recorded, removed.Name)
 	}
-	s.HasMajority = 2*len(s.Live) > len(l.Members())
+	liveVoters := slices.DeleteFunc(slices.Clone(l.Voters()), func(voter ring.Member) bool {
+		n := v.nodes[voter.ID]
+		return n == nil || !n.up
+	})
+	s.HasMajority = 2*len(liveVoters) > len(l.Voters())
 
 	// A node that was always alone misses nobody: another name in its layout is its own former one.
-	if !alwaysAlone && time.Since(t.openedAt) >= discoveryTime {
+	if !alwaysAlone {
 		s.Missing = slices.DeleteFunc(recorded, func(name string) bool { return slices.Contains(s.Live, name) })
 	}
 	return s
@@ -280,24 +286,22 @@ func (t *nodeTable) compareRing(other *ringSummary, fromSeed bool) (isOtherRing 
 		return false
 	}
 
-	own := t.summarizeRing(l)
-	meantToJoin := fromSeed && own.wasMeantToJoin(other, t.config.isFounder())
-	if meantToJoin || own.isRefoundingOf(other, time.Now()) {
+	if t.summarizeRing(l).givesWayTo(other, fromSeed) {
 		t.markSuperseded(other.Ring)
 		t.rebuildView()
 	}
 	return true
 }
 
-// markSuperseded takes this node out of service in favor of another ring, unless the operator has
-// ruled that out. The caller holds mu, and rebuilds the view.
+// markSuperseded takes this node out of service in favor of another ring. The caller holds mu, and
+// rebuilds the view.
 func (t *nodeTable) markSuperseded(by uint64) {
-	if t.isOutOfService() || slices.Contains(t.config.IgnoreRings, formatRingID(by)) {
+	if t.isOutOfService() {
 		return
 	}
 	t.supersededBy.Store(by)
 	t.announce.Notify()
-	t.log.Error("another ring with the same cluster name supersedes this node's ring; refusing reads and writes: see rondo status", "other_ring", formatRingID(by))
+	t.log.Error("another ring with the same cluster name supersedes this node's ring; refusing reads and writes: see GET /v1/cluster/health", "other_ring", formatRingID(by))
 }
 
 // restoreSuperseded records that the ring was superseded before this process started.
@@ -315,9 +319,7 @@ func (t *nodeTable) syncConflictMeta(l *ring.Layout) {
 			t.markSuperseded(e.meta.SupersededBy)
 		}
 	}
-	_, buckets := l.Settings()
-	hasSettings := len(buckets) > 0 || l.Part(ring.Users) != nil
-	t.own.setFlag(flagHasData, t.selfHasData || hasSettings || t.anyMemberHasData(l))
+	t.own.setFlag(flagHasData, t.selfHasData || t.anyMemberHasData(l))
 	t.own.setFlag(flagOutOfService, t.isOutOfService())
 	t.own.SupersededBy = t.supersededBy.Load()
 }

@@ -26,24 +26,19 @@ func TestEvidenceOfARefounding(t *testing.T) {
 		{"this ring has no record", func(own, _ *ringSummary) { own.Founding = ring.Founding{} }, false},
 		{"a name is live in both", func(own, _ *ringSummary) { own.Live = []string{"a", "b", "c"} }, false},
 		{"the other ring is fenced", func(_, other *ringSummary) { other.OutOfService = true }, false},
-		{"the other ring has no live member", func(_, other *ringSummary) { other.Live = nil }, false},
-		{"an established ring meets a remnant", func(own, _ *ringSummary) { own.Founding.Time = lastMonth }, false},
-		{"a clock that is far behind does not make a ring young", func(own, _ *ringSummary) { own.Founding.Time = now.AddDate(0, 1, 0) }, false},
-		{"an established ring meets its working predecessor", func(own, other *ringSummary) {
-			own.Founding.Time = lastMonth
-			other.HasMajority = true
+		{"the other ring has no majority", func(_, other *ringSummary) { other.HasMajority = false }, false},
+		{"the other node started later", func(_, other *ringSummary) { other.Started = now }, false},
+		{"only this ring has keys", func(own, _ *ringSummary) { own.HasData = true }, false},
+		{"both rings have keys", func(own, other *ringSummary) {
+			own.HasData = true
+			other.HasData = true
 		}, true},
-		{"an established ring meets one with other founders", func(own, other *ringSummary) {
-			own.Founding.Time = lastMonth
-			other.HasMajority = true
-			other.Founding.Founders = []string{"c"}
-		}, false},
 	} {
 		founders := []string{"a", "b"}
 		own := &ringSummary{Founding: ring.Founding{Time: now.Add(-time.Minute), Founders: founders}, Live: founders}
-		other := &ringSummary{Founding: ring.Founding{Time: now.AddDate(-1, 0, 0), Founders: founders}, Live: []string{"c"}, Missing: founders}
+		other := &ringSummary{Founding: ring.Founding{Time: now.AddDate(-1, 0, 0), Founders: founders}, Live: []string{"c"}, Missing: founders, Started: lastMonth, HasMajority: true}
 		c.change(own, other)
-		if got := own.isRefoundingOf(other, now); got != c.want {
+		if got := own.givesWayTo(other, false); got != c.want {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -51,31 +46,36 @@ func TestEvidenceOfARefounding(t *testing.T) {
 
 func TestSingleNodeThatWasMeantToJoin(t *testing.T) {
 	single := func(founded int64, hasData bool) *ringSummary {
-		return &ringSummary{Founding: ring.Founding{Time: time.Unix(founded, 0)}, Live: []string{"a"}, HasData: hasData, SeeksCluster: true}
+		return &ringSummary{Founding: ring.Founding{Time: time.Unix(founded, 0), Founders: []string{"a"}}, Live: []string{"a"}, HasMajority: true, HasData: hasData, SeeksCluster: true}
 	}
 	cluster := func(founded int64, hasData bool) *ringSummary {
 		s := single(founded, hasData)
 		s.SeeksCluster = false
 		return s
 	}
+	leftover := cluster(1, true)
+	leftover.Started = time.Unix(3, 0)
+	minority := cluster(1, true)
+	minority.HasMajority = false
 	for _, c := range []struct {
 		name      string
 		own, seed *ringSummary
-		isFounder bool
 		want      bool
 	}{
-		{"a trial node joins a cluster", single(1, true), cluster(2, true), false, true},
-		{"an empty founder joins a cluster", single(1, false), cluster(2, false), true, true},
-		{"a founder with data meets a newer cluster", single(1, true), cluster(2, true), true, false},
-		{"data meets an empty cluster", single(2, true), cluster(1, false), false, false},
-		{"the newer of two single nodes", single(2, true), single(1, true), true, true},
-		{"the older of two single nodes", single(1, false), single(2, false), false, false},
-		{"the empty one of two single nodes", single(1, false), single(2, true), true, true},
-		{"a cluster", cluster(2, false), cluster(1, true), false, false},
+		{"a trial node joins a cluster", single(2, true), cluster(1, true), true},
+		{"an empty node joins a cluster", single(1, false), cluster(2, false), true},
+		{"keys meet a newer cluster", single(1, true), cluster(2, true), false},
+		{"keys meet an empty cluster", single(2, true), cluster(1, false), false},
+		{"keys meet a node that started later", single(2, true), leftover, false},
+		{"an empty node meets a minority", single(2, false), minority, false},
+		{"the newer of two nodes with keys", single(2, true), single(1, true), true},
+		{"the newer of two empty nodes", single(2, false), single(1, false), true},
+		{"the older of two empty nodes", single(1, false), single(2, false), false},
+		{"the empty one of two single nodes", single(1, false), single(2, true), true},
+		{"a cluster", cluster(2, false), cluster(1, true), false},
 	} {
-		if got := c.own.wasMeantToJoin(c.seed, c.isFounder); got != c.want {
-			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
-		}
+		assert.Equal(t, c.want, c.own.givesWayTo(c.seed, true), c.name)
+		assert.False(t, c.own.givesWayTo(c.seed, false), "%s, but it is not a seed", c.name)
 	}
 }
 
@@ -114,22 +114,24 @@ func TestReusedAddressStopsNeitherCluster(t *testing.T) {
 	})
 }
 
-// refound grows a cluster to four members, and wipes its three founders while the fourth is cut off.
+// refound moves a cluster from its three founders to two other nodes, and wipes the founders while
+// those are cut off.
 // It returns once they have formed a second ring. left counts their attempts to leave it.
 func (c *cluster) refound(left *atomic.Int32) (founders []*host, survivor *host) {
 	c.t.Helper()
 	founders = c.formed()
 	survivor = c.host(4, 3, gossipAt(1))
 	survivor.start()
+	c.host(5, 3, gossipAt(1)).start()
 	first := founders[0].Layout()
-	grown, err := first.WithMembers(append([]ring.Member{{ID: testID(4), Name: "n4", Weight: 1}}, first.Members()...))
+	moved, err := first.WithMembers([]ring.Member{{ID: testID(4), Name: "n4", Weight: 1}, {ID: testID(5), Name: "n5", Weight: 1}})
 	require.NoError(c.t, err)
-	grown = grown.WithSettingsOf(first)
-	_, err = founders[0].AdoptLayout(grown, "test")
+	moved = moved.WithSettingsOf(first)
+	_, err = founders[0].AdoptLayout(moved, "test")
 	require.NoError(c.t, err)
-	c.within(time.Minute, "growing", func() string { return knows(grown, survivor) })
+	c.within(time.Minute, "moving", func() string { return knows(moved, survivor) })
 
-	c.net.Split([]string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, []string{survivor.ip})
+	c.net.Split([]string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, []string{survivor.ip, "10.0.0.5"})
 	for _, h := range founders {
 		h.kill()
 	}
@@ -147,16 +149,16 @@ func (c *cluster) refound(left *atomic.Int32) (founders []*host, survivor *host)
 	return founders, survivor
 }
 
-func TestSupersededRingStaysStoppedUntilAnOperatorKeepsIt(t *testing.T) {
+func TestSupersededRingStaysStopped(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		founders, survivor := c.refound(new(atomic.Int32))
 		c.net.HealAll()
-		c.net.Split([]string{"10.0.0.2", "10.0.0.3"}, []string{survivor.ip}) // these two hear it from n1
+		c.net.Split([]string{"10.0.0.2", "10.0.0.3"}, []string{survivor.ip, "10.0.0.5"}) // these two hear it from n1
 		time.Sleep(15 * time.Second)
 		wantOutOfService(t, true, founders...)
 		wantOutOfService(t, false, survivor)
 
-		survivor.kill()
+		c.net.Split([]string{"10.0.0.1"}, []string{survivor.ip, "10.0.0.5"})
 		for _, h := range founders {
 			h.kill()
 		}
@@ -164,34 +166,37 @@ func TestSupersededRingStaysStoppedUntilAnOperatorKeepsIt(t *testing.T) {
 			h.start()
 			wantOutOfService(t, true, h)
 		}
-
-		survivor.start()
-		for _, h := range founders {
-			id, _ := h.SupersededBy()
-			h.kill()
-			h.conf.IgnoreRings = []string{id}
-			h.start()
-			time.Sleep(5 * time.Second)
-		}
-		wantOutOfService(t, false, founders...)
-		wantOutOfService(t, false, survivor)
 	})
 }
 
-func TestSupersededRingWithUsersIsKept(t *testing.T) {
+func TestSupersededRingWithKeysIsKept(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		var left atomic.Int32
-		founders, _ := c.refound(&left)
-		withUsers, err := founders[0].Layout().WithPart(ring.Users, []byte("alice"))
-		require.NoError(t, err)
-		_, err = founders[0].AdoptLayout(withUsers, "test")
-		require.NoError(t, err)
+		founders, survivor := c.refound(&left)
+		founders[0].MarkHasData()
+		survivor.MarkHasData()
 		c.net.HealAll()
 		time.Sleep(leaveRingDelay + 3*rejoinInterval)
 		wantOutOfService(t, true, founders...)
 		if got := left.Load(); got != 0 {
 			t.Errorf("got %d attempts to leave the ring, want 0", got)
 		}
+	})
+}
+
+func TestEmptyRingDoesNotStopOneWhoseKeysAreOffline(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		founders, _ := c.refound(new(atomic.Int32))
+		founders[2].MarkHasData()
+		time.Sleep(5 * time.Second)
+		for _, h := range founders {
+			h.kill()
+		}
+		c.net.HealAll()
+		founders[0].start()
+		time.Sleep(15 * time.Second)
+		require.NotEmpty(t, founders[0].OtherRings())
+		wantOutOfService(t, false, founders[0])
 	})
 }
 
@@ -211,7 +216,7 @@ func TestRenamedSingleNodeDoesNotStopItsSeed(t *testing.T) {
 		trial.conf.Name = "n2"
 		trial.conf.Join = []string{gossipAt(1)}
 		trial.start()
-		time.Sleep(discoveryTime)
+		time.Sleep(10 * time.Second)
 		c.net.HealAll()
 		time.Sleep(15 * time.Second)
 

@@ -39,7 +39,7 @@ func (a *agent) openSockets(ctx context.Context) (*sockets, error) {
 		}
 	}
 	if advertise.IsUnspecified() {
-		return nil, fmt.Errorf("other nodes cannot dial the advertised address %s: set --advertise to one of this host's addresses", advertise)
+		return nil, fmt.Errorf("other nodes cannot dial the advertised address %s: set --advertise (RONDO_ADVERTISE) to one of this host's addresses", advertise)
 	}
 
 	config := &memberlist.NetTransportConfig{
