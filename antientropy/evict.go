@@ -102,7 +102,7 @@ func (r *Repairer) evictHandedOver(ctx context.Context, layout *ring.Layout) err
 		total += deleted
 	}
 	if total > 0 {
-		r.config.Logger.Info("deleted data that this node no longer owns", "ring", layout.Version(), "groups", len(groups), "objects", total)
+		r.config.Logger.Info("deleted data that this node no longer owns", "ring", layout.Version(), "partitions", ring.CountPartitions(groups), "objects", total)
 	}
 	return r.resetEvictedGroups(layout)
 }

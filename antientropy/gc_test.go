@@ -481,10 +481,14 @@ func TestCollectExpired(t *testing.T) {
 		o.Siblings[0].Expiry = uint64(time.Now().Add(time.Minute).UnixNano())
 		owners[0].store.Put(key, vclock.AppendObject(nil, o))
 		spread(t, key, o, owners[1:]...)
-		time.Sleep(30 * time.Second)
+		for range 2 { // until the write is stable
+			owners[0].round(t.Context())
+			time.Sleep(15 * time.Second)
+		}
+		closes := p.asked[rpc.GCClose]
 		owners[0].round(t.Context())
 		require.Equal(t, 3, stored(owners), "before the objects expire")
-		require.Zero(t, p.asked[rpc.GCClose], "before the objects expire")
+		require.Equal(t, closes, p.asked[rpc.GCClose], "an idle group needs no round before its objects expire")
 		time.Sleep(time.Minute)
 		owners[0].round(t.Context())
 		if got := stored(owners); got != 0 {

@@ -114,8 +114,9 @@ func changeStartVersion(layout *ring.Layout) uint64 {
 //
 // A pending owner skips lost members, because it only becomes an owner once they are permanently
 // removed. A current owner cannot skip them, because they remain owners if the change is canceled.
+// That cannot happen to a rebuild.
 func syncSources(layout *ring.Layout, group ring.ReplicaGroup, self ring.NodeID) []ring.NodeID {
-	if !isGainingGroup(layout, group, self) {
+	if !isGainingGroup(layout, group, self) && !layout.IsRebuild() {
 		return otherOwners(layout, group, self)
 	}
 	return survivingOwners(layout, group, self)

@@ -173,7 +173,7 @@ func (r *recovery) detectRollback(peer ring.NodeID, peerGroups []groupRoot) erro
 func (r *recovery) markRolledBack(peer ring.NodeID, groups []ring.ReplicaGroup) error {
 	peerName := r.config.NodeName(peer)
 	reason := fmt.Sprintf("rolled back: %s has garbage collected partition %d in a round that this node has no record of", peerName, groups[0].Partition)
-	r.config.Logger.Error("this node was rolled back", "groups", len(groups), "peer", peerName)
+	r.config.Logger.Error("this node was rolled back", "partitions", ring.CountPartitions(groups), "peer", peerName)
 
 	if r.config.OnRollback != nil {
 		if err := r.config.OnRollback(reason); err != nil {
@@ -201,7 +201,7 @@ func (r *recovery) raiseClosedTimestamps(peerGroups []groupRoot) {
 	}
 	for timestamp, groups := range groupsByTimestamp {
 		if err := r.config.Store.SetClosed(groups, timestamp); err != nil {
-			r.config.Logger.Warn("cannot raise the closed timestamp; will retry", "groups", len(groups), "error", err)
+			r.config.Logger.Warn("cannot raise the closed timestamp; will retry", "partitions", ring.CountPartitions(groups), "error", err)
 		}
 	}
 }
@@ -229,7 +229,7 @@ func (r *recovery) reload() []ring.ReplicaGroup {
 // tryFinish calls finish and logs its error. A later call retries.
 func (r *recovery) tryFinish() {
 	if err := r.finish(); err != nil {
-		r.config.Logger.Error("cannot return synced replica groups to read quorums", "error", err)
+		r.config.Logger.Error("cannot return synced partitions to read quorums", "error", err)
 	}
 }
 
@@ -244,7 +244,7 @@ func (r *recovery) finish() error {
 		return nil
 	}
 
-	lossAccepted := r.config.Store.IsLossAccepted()
+	lossAccepted := r.config.Store.IsLossAccepted() || layout.IsRebuild()
 	restored := r.config.Store.IsRestoredOrLossAccepted()
 	replicaCounts := r.config.AgreedReplicaCounts()
 	var synced []ring.ReplicaGroup
@@ -381,7 +381,7 @@ func (x *exchange) fetchGCTimestamps() error {
 		x.recovery.raiseTimestampTarget(group, response.timestamps[i].Closed, response.timestamps[i].Collected)
 
 		if x.role == rolePendingOwner && progress.peerRecovering && x.mayMissWrites(group) {
-			x.failGroup(groupIndexes[i], "%s has lost data that may have no other replica: restore its data, or cancel the ring change and restart it with --accept-loss", x.config.NodeName(x.peer))
+			x.failGroup(groupIndexes[i], `%s has lost data that may have no other replica: restore its data, or cancel the ring change and request it again with "accept_loss":true (--accept-loss)`, x.config.NodeName(x.peer))
 		}
 	}
 	return nil

@@ -88,6 +88,7 @@ func New(config Config) *Repairer {
 		Now:          config.Now,
 		Interval:     config.GCInterval,
 		Disabled:     config.NoGC,
+		NoExchange:   config.NoExchange,
 	})
 	r.lag = lag.New(lag.Config{
 		RPC:          config.RPC,

@@ -164,7 +164,7 @@ func (r *Repairer) resetTransferForLayout(layout *ring.Layout) {
 		}
 	})
 	if groups > 0 {
-		r.config.Logger.Info("ring change: this node gains partitions", "ring", layout.Version(), "phase", layout.Phase().String(), "groups", groups)
+		r.config.Logger.Info("ring change: this node gains partitions", "ring", layout.Version(), "phase", layout.Phase().String())
 	}
 }
 
@@ -328,11 +328,11 @@ func (r *Repairer) updateTransferProgress(ctx context.Context, layout *ring.Layo
 		transfer.syncedVersion.Store(layout.Version())
 		if len(transfer.moves) > 0 {
 			r.config.Logger.Info("data transfer complete", "ring", layout.Version(), "phase", layout.Phase().String(),
-				"groups", len(transfer.moves), "bytes", r.TransferStatus().Bytes)
+				"bytes", r.TransferStatus().Bytes)
 		}
 	case !done && time.Since(transfer.lastLog) >= progressLogInterval:
 		transfer.lastLog = time.Now()
-		r.config.Logger.Info("data transfer in progress", "ring", layout.Version(), "groups", len(transfer.moves),
+		r.config.Logger.Info("data transfer in progress", "ring", layout.Version(), "steps", len(transfer.moves),
 			"remaining", len(unfinished), "bytes", r.TransferStatus().Bytes, "allowed_per_s", transfer.governor.BytesPerSecond(), "blocked_by", blocker)
 	}
 }

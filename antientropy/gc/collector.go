@@ -51,6 +51,9 @@ type Store interface {
 	// before the collected timestamp. more is true if such objects may remain.
 	Collect(g ring.ReplicaGroup, limit int) (dropped int, more bool, err error)
 
+	// Root returns the root of a group's Merkle tree. It is cheap.
+	Root(g ring.ReplicaGroup) uint64
+
 	// TreeReady reports whether the Merkle tree of a group is known to match its objects.
 	TreeReady(g ring.ReplicaGroup) bool
 
@@ -59,7 +62,7 @@ type Store interface {
 	TombstoneStats() []storage.TombstoneStat
 }
 
-// Config configures a Collector. All fields except Disabled are required.
+// Config configures a Collector. All fields except the switches are required.
 type Config struct {
 	Store      Store
 	RPC        *rpc.Mux // New registers its handlers here
@@ -79,6 +82,10 @@ type Config struct {
 	Now      func() time.Time         // wall clock, for hybrid timestamps
 	Interval time.Duration            // between rounds for the same partition
 	Disabled bool                     // keep tombstones forever
+
+	// NoExchange means that scheduled anti-entropy is disabled. A round includes an exchange, so writes
+	// alone then cause none.
+	NoExchange bool
 }
 
 // nowNanos returns the wall clock in the unit of version timestamps: Unix nanoseconds.
@@ -99,11 +106,18 @@ type Collector struct {
 	groupSessions map[ring.ReplicaGroup]uint64 // the session of the last ASK that accepted each group
 
 	// Only RunRounds uses these.
-	checkedVersion uint64 // the ring version under which all groups were last included
-	warned         bool   // the last log message said that garbage collection is blocked
+	changes        map[ring.ReplicaGroup]groupChange // of the non-empty groups that have several owners
+	checkedVersion uint64                            // the ring version under which all groups were last included
+	warned         bool                              // the last log message said that garbage collection is blocked
 
 	mu           sync.Mutex
 	lastBlockers blockers // guarded by mu
+}
+
+// groupChange is the last change that was seen in a group.
+type groupChange struct {
+	root   uint64
+	seenAt uint64 // in Unix nanoseconds
 }
 
 // New returns a Collector. It starts no goroutines.
@@ -165,6 +179,7 @@ func (c *Collector) RunRounds(ctx context.Context) {
 	for _, stat := range c.config.Store.TombstoneStats() {
 		oldest[stat.ReplicaGroup] = stat.Oldest
 	}
+	c.trackChanges(layout)
 	due := slices.DeleteFunc(c.dueGroups(layout, oldest), func(group ring.ReplicaGroup) bool {
 		return c.deadOwnerBlocker(layout, group) != ""
 	})
@@ -197,13 +212,39 @@ func (c *Collector) RunRounds(ctx context.Context) {
 	}
 }
 
+// trackChanges records which groups have changed since the last call.
+func (c *Collector) trackChanges(layout *ring.Layout) {
+	now := c.config.nowNanos()
+	changes := make(map[ring.ReplicaGroup]groupChange)
+	for _, group := range c.config.Store.Groups() {
+		if group.Partition >= layout.Partitions() || len(layout.Owners(group.Partition, group.N)) < 2 {
+			continue
+		}
+		change := c.changes[group]
+		root := c.config.Store.Root(group)
+		clockWasSetBack := change.seenAt > now
+		if root != change.root || clockWasSetBack {
+			change = groupChange{root: root, seenAt: now}
+		}
+		changes[group] = change
+	}
+	c.changes = changes
+}
+
+// hasUnstableWrites reports whether a group may have versions after its stable timestamp. It then needs
+// a round even without tombstones: that timestamp is how an owner that is removed in its absence knows
+// which of its versions the others have had.
+func (c *Collector) hasUnstableWrites(group ring.ReplicaGroup) bool {
+	return !c.config.NoExchange && c.changes[group].seenAt > c.config.Store.Timestamps(group).Stable
+}
+
 // dueGroups returns, sorted, the groups for which this node should coordinate a round. oldest holds
 // the timestamp of each group's oldest tombstone.
 //
-// A group is due if it has uncollected tombstones, or if its last round was interrupted, because other
-// owners may then still have some. All non-empty groups are due once after a restart, after a ring
-// change and after a peer reconnects: an owner may have lost writes, or may have a closed timestamp
-// from an incorrect clock.
+// A group is due if it has uncollected tombstones or unstable writes, or if its last round was
+// interrupted, because other owners may then still have tombstones. All non-empty groups are due once
+// after a restart, after a ring change and after a peer reconnects: an owner may have lost writes, or
+// may have a closed timestamp from an incorrect clock.
 func (c *Collector) dueGroups(layout *ring.Layout, oldest map[ring.ReplicaGroup]uint64) []ring.ReplicaGroup {
 	forced := make(map[ring.ReplicaGroup]bool)
 	checkAll := c.checkAll.Swap(false)
@@ -224,7 +265,8 @@ func (c *Collector) dueGroups(layout *ring.Layout, oldest map[ring.ReplicaGroup]
 			timestamps := c.config.Store.Timestamps(group)
 			hasUncollected := oldest[group] > timestamps.Collected
 			interrupted := timestamps.Stable > timestamps.Collected
-			if hasUncollected || interrupted || forced[group] {
+			isDue := hasUncollected || interrupted || forced[group] || c.hasUnstableWrites(group)
+			if isDue {
 				due = append(due, group)
 			}
 		}

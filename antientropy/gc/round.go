@@ -114,6 +114,8 @@ func (r *round) selectCutoffAndGroups(ctx context.Context, groups []ring.Replica
 		case hasTombstones && skew > maxClockSkew:
 			r.blocked[group] = fmt.Sprintf("the clocks of %s and %s are %s apart: fix the incorrect clock",
 				r.config.NodeName(slowest), r.config.NodeName(fastest), skew.Round(time.Second))
+		case highest.Stable <= r.cutoff && r.hasUnstableWrites(group):
+			due = append(due, group)
 		}
 	}
 	return due
