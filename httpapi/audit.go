@@ -195,6 +195,9 @@ func (x *serverCall) auditAction() string {
 	if x.LogDetails.ExportsHashes {
 		action += "?hashes=true"
 	}
+	if x.LogDetails.Forced {
+		action += "?force=true"
+	}
 	if x.relayedTo != "" {
 		action += "?node=" + x.relayedTo
 	}

@@ -38,6 +38,10 @@ type Node interface {
 	kv.Node
 	ops.Node
 
+	// ReadyWithoutQuorum reports whether the node is a member that serves requests with r=1 and w=1.
+	// If not, Ready gives the reason.
+	ReadyWithoutQuorum() bool
+
 	// Region returns the name of this node's region.
 	Region() string
 
@@ -138,7 +142,7 @@ func (c *Config) validate() error {
 
 func (c *Config) setDefaults() {
 	if c.Metrics == nil {
-		c.Metrics = metrics.New()
+		c.Metrics = metrics.New(nil)
 	}
 	if c.Nodes == nil {
 		c.Nodes = func() []rpc.Node { return nil }

@@ -97,7 +97,7 @@ func (x *serverCall) authenticateWithBody(limit int64) error {
 			err = x.authenticateAnonymous()
 		}
 	case header == "" && len(s.anonymous.Grants) == 0:
-		err = dynamodb.AuthenticationError("MissingAuthenticationTokenException", `the request is not signed: use the access key of a Rondo user, and its password as the secret key; see "rondo user access-key"`)
+		err = dynamodb.AuthenticationError("MissingAuthenticationTokenException", `the request is not signed: use the access key of a Rondo user, and its password as the secret key; POST /v1/users/NAME returns both for a new user, and "rondo user access-key" prints the key of an existing one`)
 	default:
 		err = x.authenticate()
 	}
@@ -188,7 +188,7 @@ func (x *serverCall) newSignedSession(signature *sigv4.Signature) (*authSession,
 		return nil, call.NotReadyError(s.config.Node)
 	}
 	if user == nil {
-		return nil, problem.Reject(problem.Unauthenticated, `the access key is not that of a Rondo user's current password: see "rondo user access-key"`)
+		return nil, problem.Reject(problem.Unauthenticated, "the access key is not that of a Rondo user's current password: use the access_key that POST /v1/users/NAME or PUT /v1/users/NAME/password returned with the password (rondo user access-key)")
 	}
 	if hasExpired(expires) {
 		x.claimedUser = user.Name

@@ -8,7 +8,7 @@ import (
 )
 
 // operatorActions describes, by method and route pattern, the requests that appear in the event
-// history. The name of the affected bucket or user follows the text.
+// history. The name of the affected bucket, user or backup follows the text.
 var operatorActions = map[string]string{
 	"POST /v1/cluster/ring":            "changed the ring",
 	"DELETE /v1/cluster/ring/change":   "cancelled the ring change",
@@ -18,6 +18,8 @@ var operatorActions = map[string]string{
 	"PUT /v1/cluster/backup":           "recorded a backup",
 	"POST /v1/backups":                 "requested a backup",
 	"POST /v1/backups/{id}/restore":    "requested a restore",
+	"PATCH /v1/backups/{id}":           "kept or released backup",
+	"DELETE /v1/backups/{id}":          "requested the deletion of backup",
 	"DELETE /v1/jobs/{id}":             "cancelled a job",
 	"POST /v1/cluster/write-pauses":    "paused writes for a backup",
 	"PUT " + settingsPattern:           "changed the settings of bucket",
@@ -63,5 +65,8 @@ func (x *serverCall) recordOperatorAction() {
 	if x.Op == "users" {
 		target = ops.UserNameFromPath(x.Request)
 	}
-	x.server.config.History.RecordAction(x.User.Name, action, target)
+	if x.route.pattern == "/v1/backups/{id}" {
+		target = ops.IDFromPath(x.Request)
+	}
+	x.server.config.History.RecordAction(x.Start, x.User.Name, action, target)
 }

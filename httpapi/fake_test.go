@@ -48,6 +48,8 @@ type replica struct {
 	changes *watch.Source
 	formed  chan struct{}
 
+	backupInterval time.Duration
+
 	get func(context.Context, ring.Key, quorum.ReadOptions) (quorum.ReadResult, error)
 	put func(context.Context, ring.Key, request.Value,
 		quorum.WriteOptions) (quorum.WriteResult, error)
@@ -98,6 +100,8 @@ func (f *replica) hub(t testing.TB) *watch.Hub {
 	t.Cleanup(h.Close)
 	return h
 }
+
+func (f *replica) ReadyWithoutQuorum() bool { return f.layout.Load() != nil }
 
 func (f *replica) Region() string { return ring.DefaultRegion }
 
@@ -279,6 +283,8 @@ func (f *replica) change(key ring.Key, v request.Value, o quorum.WriteOptions) (
 	}}
 	if o.EmptyContext {
 		c.Condition = register.IfAbsent
+	} else if o.MustExist {
+		c.Condition = register.IfExists
 	} else if o.Context != nil {
 		c.Condition, c.Revision = register.IfMatch, o.Context.Time
 	}
@@ -528,7 +534,13 @@ func (f *replica) OutOfService() bool { return false }
 
 func (f *replica) Formed() <-chan struct{} { return f.formed }
 
+func (f *replica) PauseReason() string { return "" }
+
 func (f *replica) ReadOnlyReason() string { return ring.ReadOnlyReason(f.Layout()) }
+func (f *replica) Warnings(context.Context) []api.Warning {
+	return []api.Warning{{Code: api.WarningUDPBlocked, Nodes: []string{"n1"}, Message: "UDP is blocked."}}
+}
+
 func (f *replica) Cluster() api.Cluster {
 	v := api.Cluster{Name: "test", Ring: 1, Regions: []api.Region{}}
 	for _, m := range f.layout.Load().Members() {
@@ -601,7 +613,9 @@ func (f *replica) Buckets(int) ([]string, error) {
 	return slices.Sorted(maps.Keys(names)), nil
 }
 
-func (f *replica) BucketSizes(context.Context) (map[string]api.BucketSize, bool) {
+func (f *replica) BucketNames(context.Context) ([]string, error) { return f.Buckets(0) }
+
+func (f *replica) BucketSizes(context.Context) map[string]api.BucketSize {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	sizes := map[string]api.BucketSize{}
@@ -612,7 +626,7 @@ func (f *replica) BucketSizes(context.Context) (map[string]api.BucketSize, bool)
 			}
 		}
 	}
-	return sizes, true
+	return sizes
 }
 
 func (f *replica) AcceptLoss(loss string) error { return problem.Invalid("no loss %s", loss) }
@@ -669,7 +683,7 @@ func newServer(t testing.TB, f *replica, change func(*Config)) *Server {
 	config := Config{
 		Coordinator: f, Transactions: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f},
 		Watchers: f.hub(t), Version: "test", Anonymous: auth.Admin,
-		Metrics: metrics.New(replicaMetrics...),
+		Metrics: metrics.New(nil, replicaMetrics...),
 	}
 	if change != nil {
 		change(&config)

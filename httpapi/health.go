@@ -16,13 +16,19 @@ func (s *Server) serveLiveness(c *call.Call) error {
 }
 
 // serveReadiness serves /readyz, which succeeds if the node can serve requests. The response names the
-// region, so that clients without any permission can prefer nodes in their own region.
+// region, so that clients without any permission can prefer nodes in their own region. With
+// quorum=false, it finds the nodes to which a load balancer should fall back when none is ready.
 func (s *Server) serveReadiness(c *call.Call) error {
+	quorum, isGiven := c.Query.LookupBool("quorum")
+	if err := c.Query.ValueErr(); err != nil {
+		return err
+	}
 	if s.env.Drain.Stopping.Load() {
 		return problem.Reject(api.CodeNotReady, "%v", call.ErrShuttingDown)
 	}
 	node := s.config.Node
-	if ready, _ := node.Ready(); !ready {
+	isFallback := isGiven && !quorum && node.ReadyWithoutQuorum()
+	if ready, _ := node.Ready(); !ready && !isFallback {
 		return call.NotReadyError(node)
 	}
 	return c.Response.SendJSON(http.StatusOK, map[string]string{"status": "ready", "region": node.Region()})
@@ -33,17 +39,23 @@ func (s *Server) serveReadiness(c *call.Call) error {
 // client can provoke it on a healthy node.
 const requireReadyHeader = "Rondo-Require-Ready"
 
+// withoutQuorum is the value of requireReadyHeader that corresponds to /readyz?quorum=false.
+const withoutQuorum = "without-quorum"
+
 // checkRequiredReadiness declines a request with requireReadyHeader whenever /readyz would fail.
 func (s *Server) checkRequiredReadiness(r *http.Request) error {
 	values := r.Header[requireReadyHeader]
 	if len(values) == 0 {
 		return nil
 	}
-	if len(values) > 1 || values[0] != "true" {
-		return problem.Invalid(`invalid %s header: send it once with the value "true", or omit it`, requireReadyHeader)
+	if len(values) > 1 || (values[0] != "true" && values[0] != withoutQuorum) {
+		return problem.Invalid(`invalid %s header: send it once with the value "true" or %q, or omit it`, requireReadyHeader, withoutQuorum)
 	}
 	if s.env.Drain.Stopping.Load() {
 		return problem.Reject(problem.Declined, "%v", call.ErrShuttingDown)
+	}
+	if values[0] == withoutQuorum && s.config.Node.ReadyWithoutQuorum() {
+		return nil
 	}
 	if ready, reason := s.config.Node.Ready(); !ready {
 		return problem.Reject(problem.Declined, "%s", reason)

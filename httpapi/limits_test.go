@@ -155,7 +155,7 @@ func TestDeadline(t *testing.T) {
 		}
 		const partOfABody = "PUT /v1/kv/b/k?timeout=100ms HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n12345"
 		took, response := trickle(p.Dial(), partOfABody, "", 0)
-		assert.Contains(t, response, " 400 ", "a body that does not come")
+		assert.Contains(t, response, " 504 ", "a body that does not come")
 		assert.LessOrEqual(t, took, 2*time.Second, "a body that does not come")
 	})
 }

@@ -6,10 +6,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 
 	goclient "github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/traceparent"
 )
 
@@ -20,6 +22,7 @@ import (
 // event history, where the operation as a whole appears instead.
 
 // localTransport serves requests in this process. It buffers each response, so it is not for streams.
+// If the context of a request has a budget.Reservation, the response must fit into that.
 type localTransport struct {
 	server *Server
 	parent *call.Call // the request on whose behalf it acts; nil for the node's own work
@@ -29,7 +32,8 @@ type localTransport struct {
 type localTransportKey struct{}
 
 // LocalClient returns a client for the node's own work. It has admin permissions, and its requests are
-// not audited. It must not be used for watches or other streams, and need not be closed.
+// not audited. They count against the memory budget, but are never refused by it, so the caller must limit
+// them. It must not be used for watches or other streams, and need not be closed.
 func (s *Server) LocalClient() *goclient.Client { return s.localClientFor(nil) }
 
 // localClientFor returns a client with the user, the quota and the deadline of a request. It must not be
@@ -48,8 +52,9 @@ func (t *localTransport) RoundTrip(r *http.Request) (response *http.Response, er
 		return nil, err
 	}
 	// The caller's context may carry the connection and the routing state of the parent request, so
-	// only its cancellation is passed on.
-	ctx, cancel := context.WithCancel(t.server.requests)
+	// only its cancellation and its memory are passed on.
+	memory := budget.ReservationOf(r.Context())
+	ctx, cancel := context.WithCancel(budget.WithReservation(t.server.requests, memory))
 	defer cancel()
 	stop := context.AfterFunc(r.Context(), cancel)
 	defer stop()
@@ -70,26 +75,35 @@ func (t *localTransport) RoundTrip(r *http.Request) (response *http.Response, er
 			err = fmt.Errorf("the response was aborted: %v", cause)
 		}
 	}()
-	buffered := &bufferedResponse{header: http.Header{}, status: http.StatusOK}
+	buffered := &bufferedResponse{header: http.Header{}, status: http.StatusOK, memory: memory}
 	t.server.ServeHTTP(buffered, local)
+	if buffered.err != nil {
+		return nil, buffered.err
+	}
 	return &http.Response{
 		StatusCode:    buffered.status,
 		Header:        buffered.header,
 		Body:          io.NopCloser(&buffered.body),
-		ContentLength: int64(buffered.body.Len()),
+		ContentLength: buffered.size,
 		Request:       r,
 	}, nil
 }
 
 // authenticateLocal takes the place of authentication for a local request.
 func (x *serverCall) authenticateLocal() {
+	server := x.local.server
 	parent := x.local.parent
 	if parent == nil {
 		x.SetUser(builtinAdmin, nil)
+		x.Memory = server.config.Memory.NewGuaranteedShare(&server.ownMemory)
 		return
 	}
 	x.SetUser(parent.User, parent.QuotaAccount())
-	x.Memory = parent.Memory.NewSibling() // or it could be refused because of what its parent holds
+	x.Memory = parent.Memory.NewSibling() // or it could be refused because of the other batches of its import
+	if budget.ReservationOf(x.Request.Context()).HasOverdraft() {
+		// It has waited for its turn, which only one page has at a time.
+		x.Memory = server.config.Memory.NewGuaranteedShare(&server.ownMemory)
+	}
 	if !parent.Deadline.IsZero() {
 		x.Deadline = parent.Deadline
 	}
@@ -99,15 +113,33 @@ func (x *serverCall) authenticateLocal() {
 // those, or an import would be a way around it.
 func (x *serverCall) isAuditedLocalRequest() bool { return x.local.parent != nil && x.IsWrite() }
 
+// responseCopies is how often a local response is in memory: in bufferedResponse, in the client, and
+// decoded.
+const responseCopies = 3
+
 // bufferedResponse is an http.ResponseWriter that keeps the response in memory.
 type bufferedResponse struct {
 	header http.Header
 	status int
-	body   bytes.Buffer
+	body   net.Buffers // grows without copying, and drops each chunk once it has been read
+	size   int64
+	memory *budget.Reservation
+	err    error // set once memory could not grow
 }
 
 func (b *bufferedResponse) Header() http.Header { return b.header }
 
 func (b *bufferedResponse) WriteHeader(status int) { b.status = status }
 
-func (b *bufferedResponse) Write(data []byte) (int, error) { return b.body.Write(data) }
+func (b *bufferedResponse) Write(data []byte) (int, error) {
+	if b.err == nil {
+		// Waiting here would hold the handler's share of the request budget, which others may need to finish.
+		b.err = b.memory.TryAdd(responseCopies * int64(len(data)))
+	}
+	if b.err != nil {
+		return 0, b.err
+	}
+	b.body = append(b.body, bytes.Clone(data))
+	b.size += int64(len(data))
+	return len(data), nil
+}

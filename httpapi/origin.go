@@ -39,14 +39,14 @@ func (s *Server) checkOrigin(r *http.Request) error {
 	case s.hasListedOrigin(r):
 		return checkCORSCredentials(r)
 	}
-	return problem.Reject(problem.PermissionDenied, "the request comes from a web page of another site: if that site is yours, add its origin to --cors-origins; if it is the console behind a proxy, add the proxy's host name to --http-names")
+	return problem.Reject(problem.PermissionDenied, "the request comes from a web page of another site: if that site is yours, add its origin to --cors-origins (RONDO_CORS_ORIGINS); if it is the console behind a proxy, add the proxy's host name to --http-names (RONDO_HTTP_NAMES)")
 }
 
 // checkHostName returns an error if a request may have reached this node through DNS rebinding.
 func (s *Server) checkHostName(r *http.Request) error {
 	host := hostname(r.Host)
 	if !AcceptsHostName(host, s.config.Names) {
-		return problem.Reject(problem.PermissionDenied, "the host name %s is not allowed, to protect against DNS rebinding: use the node's IP address, or add the name to --http-names", problem.QuoteInput(host))
+		return problem.Reject(problem.PermissionDenied, "the host name %s is not allowed, to protect against DNS rebinding: use the node's IP address, or add the name to --http-names (RONDO_HTTP_NAMES)", problem.QuoteInput(host))
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ const pipelinedCallsPerRequest = 2
 // any other request, each with the credentials of this one.
 func (s *Server) servePipeline(c *call.Call, _ struct{}) error {
 	if s.config.Pipelines == PipelinesOff {
-		return problem.Invalid("this node was started with --pipelines off: send ordinary HTTP requests")
+		return problem.Invalid("this node was started with --pipelines off (RONDO_PIPELINES): send ordinary HTTP requests")
 	}
 	conn := connectionOf(c.Request)
 	if conn == nil || !pipeline.IsUpgrade(c.Request) {

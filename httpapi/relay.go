@@ -222,6 +222,11 @@ func (x *serverCall) serveRelayedAs(user *auth.User) error {
 	if user.Name == "" {
 		user = x.server.anonymous
 	}
+	if user.Name == "" && x.route.permission != public {
+		if err := x.authenticateAnonymous(); err != nil {
+			return err
+		}
+	}
 	var account *quota.Account
 	if layout := x.server.config.Node.Layout(); layout != nil {
 		account = x.server.quotaAccount(user, x.server.loadUsers(layout))

@@ -2,11 +2,14 @@ package httpapi
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/httpapi/relay"
 	"github.com/rondodb/rondo/peer/rpc"
 )
 
@@ -24,6 +27,17 @@ func TestEveryRouteHonorsOrRefusesNodeParameter(t *testing.T) {
 		} else {
 			assert.Equal(t, http.StatusBadRequest, response.StatusCode, "%s %s", route.method, path)
 		}
+	}
+}
+
+// The relaying node may allow anonymous clients, while this one does not.
+func TestRelayedAnonymousRequestNeedsAuthentication(t *testing.T) {
+	_, s := serve(t, newReplica(t), func(c *Config) { c.Anonymous = 0 })
+	for path, want := range map[string]int{"/v1/buckets": http.StatusUnauthorized, "/livez": http.StatusOK} {
+		response := httptest.NewRecorder()
+		_, err := s.serveRelayed(t.Context(), response, &relay.Request{Method: http.MethodGet, URI: path + "?node=n1"})
+		require.NoError(t, err)
+		assert.Equal(t, want, response.Code, path)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
+	"github.com/rondodb/rondo/ring"
 )
 
 // The OpenAPI document is as strict as the server: no request that it allows is rejected as
@@ -32,7 +33,9 @@ func TestDescribedRequests(t *testing.T) {
 	f.buckets["registers"] = request.Bucket{
 		N: 7, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Linearizable: true,
 	}
-	f.transact = func(txn.Request) (txn.Result, error) { return txn.Result{}, request.ContentionError() }
+	f.transact = func(txn.Request) (txn.Result, error) {
+		return txn.Result{}, request.ContentionError(ring.NewKey("b", "k"))
+	}
 	node, _ := serve(t, f, func(c *Config) {
 		c.Ring = &fakeRing{f: f}
 	})
@@ -176,7 +179,7 @@ func examples(s *openapi3.Schema) (out []any) {
 	case s.Type.Is("object"):
 		least := map[string]any{}
 		for _, name := range s.Required {
-			least[name] = examples(s.Properties[name].Value)[0]
+			least[name] = fieldExamples(name, s.Properties[name].Value)[0]
 		}
 		if s.Properties["dw"] != nil { // no replica count may be beyond these
 			least["n"], least["w"] = 7, "all"
@@ -186,11 +189,14 @@ func examples(s *openapi3.Schema) (out []any) {
 			if name == "table" { // only a schema that the server has issued is valid
 				return
 			}
-			for _, value := range examples(member) {
+			for _, value := range fieldExamples(name, member) {
 				more := maps.Clone(least)
 				more[name] = value
 				if name == "consistency" {
 					delete(more, "w")
+				}
+				if name == "max_pause" { // other backups have no pause
+					more["consistent"] = true
 				}
 				out = append(out, more)
 			}
@@ -205,4 +211,12 @@ func examples(s *openapi3.Schema) (out []any) {
 	return slices.DeleteFunc(out, func(v any) bool {
 		return s.VisitJSON(v, openapi3.EnableJSONSchema2020()) != nil
 	})
+}
+
+// fieldExamples is like examples, for a field of an object. The caller drops those that its schema rejects.
+func fieldExamples(name string, s *openapi3.Schema) []any {
+	if name == "keep_until" { // a schema cannot say that a date must be in the future
+		return []any{"2200-01-31", "2200-01-31T14:00:00+01:00", nil}
+	}
+	return examples(s)
 }

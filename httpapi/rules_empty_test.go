@@ -53,7 +53,7 @@ func testEmptyFields(c *client) {
 			for name := range content.Schema.Value.Properties {
 				for _, value := range []string{`null`, `""`} {
 					body := `{"` + name + `":` + value + `}`
-					selectsDefault := operation.OperationID == "patchBucket" && value == `null`
+					selectsDefault := slices.Contains([]string{"patchBucket", "keepBackup"}, operation.OperationID) && value == `null`
 					if body != `{"group":""}` && !selectsDefault {
 						c.refused(Request{Method: method, Target: examplePath(path), Body: []byte(body)}, `"`+name+`"`)
 					}

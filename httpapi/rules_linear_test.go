@@ -148,7 +148,7 @@ func testWriteConditions(c *client) {
 		{"If-Match", `W/`, "as it was received"},
 		{"If-Match", `"5f0c81d25f0c81d2"`, "as it was received"},
 		{"If-Match", `"` + now + `", "1"`, "as it was received"},
-		{"If-Match", "*", "as it was received"},
+		{"If-Match", `"*"`, "as it was received"},
 		{"If-Match", "", "as it was received"},
 		{"If-Match", `"99999999999999999999"`, "context"},
 		{"If-None-Match", `"` + now + `"`, "can only be *"},

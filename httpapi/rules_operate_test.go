@@ -38,6 +38,8 @@ func testMethods(c *client) {
 		{"/v1/cluster/ring/limit", "PUT"},
 		{"/v1/cluster/backup", "PUT"},
 		{"/v1/cluster/backup/secret", "POST"},
+		{"/v1/cluster/lineage", "GET, HEAD, POST"},
+		{"/v1/backups/2026-12-24T02:00:00Z", "PATCH, DELETE"},
 		{"/v1/cluster/read-only", "GET, HEAD, PUT, DELETE"},
 		{"/v1/cluster/safe-to-stop", "GET, HEAD"},
 	} {
@@ -138,9 +140,9 @@ func (c *client) testBackup() {
 			assert.Contains(c.t, string(a.Body), want, body)
 		}
 	}
-	tell(200, `{"ended":"2025-12-24T02:00:00.5+01:00"}`, `,"ended":"2025-12-24T01:00:00Z"}`)
-	tell(200, `{"ended":"2025-12-23T02:00:00Z"}`, `,"ended":"2025-12-24T01:00:00Z"}`)
-	tell(200, `{}`, `,"ended":"2025-12-24T01:00:00Z"}`)
+	tell(200, `{"ended":"2025-12-24T02:00:00.5+01:00"}`, `{"ended":"2025-12-24T01:00:00Z"}`)
+	tell(200, `{"ended":"2025-12-23T02:00:00Z"}`, `{"ended":"2025-12-24T01:00:00Z"}`)
+	tell(200, `{}`, `{"ended":"2025-12-24T01:00:00Z"}`)
 	a := c.at(0, get("/v1/cluster"))
 	assert.Contains(c.t, string(a.Body), `"last_backup":"2025-12-24T01:00:00Z"`)
 	tell(400, `{"ended":"last night"}`, "")

@@ -23,6 +23,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/httpapi/relay"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pipeline"
 )
 
@@ -62,7 +63,8 @@ type Server struct {
 	anonymous  *auth.User                // the user of requests without credentials
 	users      atomic.Pointer[userCache] // decoded from the most recently used layout
 	quotas     quota.Tracker
-	unverified quota.Account // for the bodies of requests whose signature has not been verified yet
+	unverified quota.Account  // for the bodies of requests whose signature has not been verified yet
+	ownMemory  budget.Account // for local requests with a guaranteed share
 
 	// Connections and requests.
 	port        *port.Port

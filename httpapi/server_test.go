@@ -294,7 +294,7 @@ func TestConfig(t *testing.T) {
 			t.Errorf("%s is accepted", name)
 		}
 	}
-	m := metrics.New()
+	m := metrics.New(nil)
 	good.Metrics = m
 	_, err := New(good)
 	assert.NoError(t, err)

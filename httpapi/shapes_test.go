@@ -34,12 +34,15 @@ var shapes = []struct {
 	{api.Backups{}, "Backups"},
 	{api.Backup{}, "Backup"},
 	{api.BackupRequest{}, "BackupRequest"},
+	{api.KeptBackup{}, "KeptBackup"},
+	{api.Lineage{}, "Lineage"},
 	{api.RestoreRequest{}, "RestoreRequest"},
 	{api.Jobs{}, "Jobs"},
 	{api.Job{}, "Job"},
 	{api.WritePause{}, "WritePause"},
 	{api.Node{}, "Node"},
 	{api.ClusterHealth{}, "ClusterHealth"},
+	{api.Warning{}, "Warning"},
 	{api.HistoryPoint{}, "HistoryPoint"},
 	{api.NodeHistory{}, "NodeHistory"},
 	{api.History{}, "History"},
@@ -65,7 +68,7 @@ var shapes = []struct {
 
 // apart lists the schemas without a matching struct: strings, documents with one field, patches, and those
 // with custom encodings in package api.
-const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BucketPatch ExportLine BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
+const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BucketPatch ExportLine BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd BackupChange ReadOnlyChange"
 
 // The schemas of the OpenAPI document match the types of package api: the same fields, of the same
 // kinds, and the same ones optional.

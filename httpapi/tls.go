@@ -21,9 +21,9 @@ const useHTTPSPage = `<!doctype html>
 <title>Rondo requires HTTPS</title>
 <h1>This Rondo node requires HTTPS</h1>
 <p>Continue at <a href="https://%[1]s/">https://%[1]s/</a>.
-<p>Your browser will warn about the certificate, unless the node has one from a CA that it trusts (<code>--http-cert</code>).
+<p>Your browser will warn about the certificate, unless the node has one from a CA that it trusts (<code>--http-cert</code>, <code>RONDO_HTTP_CERT</code>).
 <p>For curl and other clients, download the <a href="/v1/ca.pem">cluster's CA certificate</a>. Do not add it to your browser.
-<p>If a proxy in front of the node terminates TLS, start the node with <code>--plain-http</code>.
+<p>If a proxy in front of the node terminates TLS, start the node with <code>--plain-http</code> (<code>RONDO_PLAIN_HTTP</code>).
 `
 
 // servePlainHTTPRefusal tells a client how to connect with HTTPS.
@@ -38,12 +38,12 @@ func servePlainHTTPRefusal(c *call.Call) error {
 }
 
 // errHTTPSRequired is the error for a plain HTTP request that the node does not accept.
-var errHTTPSRequired error = problem.Invalid(`this node accepts requests from other machines only over HTTPS: use https:// instead of http://, and trust the CA certificate from GET /v1/ca.pem, as in curl --cacert ca.pem; if a proxy in front of the node terminates TLS, start the node with --plain-http`)
+var errHTTPSRequired error = problem.Invalid(`this node accepts requests from other machines only over HTTPS: use https:// instead of http://, and trust the CA certificate from GET /v1/ca.pem, as in curl --cacert ca.pem; if a proxy in front of the node terminates TLS, start the node with --plain-http (RONDO_PLAIN_HTTP)`)
 
 // serveCACertificates serves caPath. The body is exactly what the checksum in the node's log covers.
 func (s *Server) serveCACertificates(c *call.Call, _ struct{}) error {
 	if s.config.CACertificates == nil {
-		return problem.Reject(problem.NoSuchPath, "this node has no CA certificate, because it has no cluster secret: see --secret-file")
+		return problem.Reject(problem.NoSuchPath, "this node has no CA certificate, because it has no cluster secret: see --secret-file (RONDO_SECRET_FILE)")
 	}
 	c.Response.Send(http.StatusOK, "application/x-pem-file", s.config.CACertificates())
 	return nil

@@ -2,14 +2,19 @@ package httpapi
 
 import (
 	"bufio"
+	"compress/gzip"
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httputil"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +22,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	goclient "github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -80,17 +88,15 @@ func TestSlowExportContinuesUntilItStalls(t *testing.T) {
 	withEndlessListing(t, nil, func(t *testing.T, p *pipes, s *Server) {
 		conn := p.hold(rawRequest("", "GET /v1/export/b", ""))
 		defer conn.Close()
-		onePage := s.config.Memory.Used()
-		assert.Positive(t, onePage)
 		s.Drain()
-		for began := time.Now(); time.Since(began) < 2*writeTimeout; {
-			time.Sleep(call.LineTimeout / 2)
-			assert.Equal(t, onePage, s.config.Memory.Used())
+		for range 4 {
+			time.Sleep(call.StallTimeout / 2)
+			assert.Zero(t, s.config.Memory.Used(), "a slow export holds memory that requests need")
 			_, err := io.CopyN(io.Discard, conn, 2*call.MaxBuffered)
 			require.NoError(t, err)
 		}
 
-		time.Sleep(call.LineTimeout + time.Second)
+		time.Sleep(call.StallTimeout + time.Second)
 		assert.Zero(t, s.port.OpenConnections())
 		assert.Zero(t, s.config.Memory.Used())
 	})
@@ -98,8 +104,8 @@ func TestSlowExportContinuesUntilItStalls(t *testing.T) {
 
 func TestSlowImportOutlastsTimeouts(t *testing.T) {
 	inBubble(t, newReplica(t), nil, func(t *testing.T, p *pipes, s *Server) {
-		const pause = call.LineTimeout / 2
-		const lines = int(2 * writeTimeout / pause)
+		const pause = call.StallTimeout / 2
+		const lines = 5
 		conn := p.holdImport("", lines)
 		defer conn.Close()
 		s.Drain()
@@ -115,7 +121,7 @@ func TestSlowImportOutlastsTimeouts(t *testing.T) {
 func TestStalledImportReportsItsProgress(t *testing.T) {
 	inBubble(t, newReplica(t), nil, func(t *testing.T, p *pipes, s *Server) {
 		failure := problemOn(t, p.holdImport("", 2))
-		assert.Contains(t, failure.Detail, "no part of the body has arrived for 30s")
+		assert.Contains(t, failure.Detail, "no part of the body has arrived for 15m0s")
 		assert.Equal(t, api.Unknown, failure.Outcome)
 		assert.Equal(t, &api.ImportResult{Lines: 1, Imported: 1, Bytes: 1}, failure.Import)
 		assert.Zero(t, s.config.Memory.Used())
@@ -149,17 +155,136 @@ func TestShutdownEndsTransfers(t *testing.T) {
 	})
 }
 
-func TestImportWaitsForMemoryAndGivesUp(t *testing.T) {
-	inBubble(t, newReplica(t), nil, func(t *testing.T, p *pipes, s *Server) {
-		others := s.config.Memory.NewShare()
-		require.True(t, others.TryGrow(defaultMemory-10<<20))
-		long := rawRequest("", "POST /v1/import/b", importLine+strings.Repeat(" ", 2<<20))
-		failure := problemOn(t, p.hold(long))
-		assert.Equal(t, api.CodeOverloaded, failure.Code)
-		assert.Contains(t, failure.Detail, "after line 1")
+// A client that trickles a long line delays other long lines, but only for a while, and no short ones.
+func TestSlowImportIsEvicted(t *testing.T) {
+	inBubble(t, newReplica(t), nil, func(t *testing.T, p *pipes, _ *Server) {
+		long := rawRequest("", "POST /v1/import/b", strings.Repeat(" ", 12<<20))
+		slow := p.hold(long[:len(long)-1000])
+		began := time.Now()
+		waiting := p.hold(long)
+		defer waiting.Close()
+		assert.Equal(t, http.StatusOK, p.status(rawRequest("", "POST /v1/import/b", importLine)))
+		assert.Zero(t, time.Since(began))
 
-		time.AfterFunc(time.Second, others.Release)
-		assert.Equal(t, http.StatusOK, p.status(long))
+		for range 2 {
+			time.Sleep(call.LineTimeout - time.Second)
+			_, err := io.WriteString(slow, " ")
+			require.NoError(t, err)
+		}
+		assert.Equal(t, http.StatusOK, statusOn(waiting))
+		assert.Equal(t, budget.MaxTurn, time.Since(began))
+		assert.Equal(t, api.CodeOverloaded, problemOn(t, slow).Code)
+	})
+}
+
+// Other work holds the pool, and clients hold the whole budget for requests.
+func TestExportWaitsForItsTurn(t *testing.T) {
+	withEndlessListing(t, errors.New("no second page"), func(t *testing.T, _ *pipes, s *Server) {
+		clients := s.config.Memory.NewShare()
+		require.True(t, clients.TryGrow(defaultMemory))
+		pool := budget.NewPool(100 << 10)
+		other := pool.NewReservation(nil)
+		require.NoError(t, other.AwaitOverdraft(t.Context()))
+
+		engine := transfer.Engine{Client: s.LocalClient(), InNode: true, Memory: pool}
+		export := engine.NewExport(transfer.ExportOptions{Bucket: "b"})
+		ended := make(chan error)
+		go func() { ended <- export.Run(t.Context(), io.Discard) }()
+		time.Sleep(time.Hour)
+		assert.Zero(t, export.Progress().Keys)
+		other.Release()
+		require.Error(t, <-ended)
+		assert.EqualValues(t, 1, export.Progress().Keys)
+		assert.NoError(t, other.TryAdd(1<<30), "the export has kept the overdraft")
+	})
+}
+
+func TestExportIsNotStarvedByRequests(t *testing.T) {
+	withEndlessListing(t, nil, func(t *testing.T, p *pipes, s *Server) {
+		clients := s.config.Memory.NewShare()
+		require.True(t, clients.TryGrow(defaultMemory))
+		assert.Equal(t, http.StatusOK, p.status(rawRequest("", "GET /v1/export/b", "")))
+	})
+}
+
+// slowBulkWork is a coordinator whose batches and pages take a second. Its listings find nothing, and end
+// after a minute.
+type slowBulkWork struct {
+	*replica
+	calls *atomic.Int64
+}
+
+func (w slowBulkWork) List(context.Context, string, quorum.ListOptions) (quorum.ListPage, error) {
+	time.Sleep(time.Second)
+	if w.calls.Add(1) >= 60 {
+		return quorum.ListPage{}, nil
+	}
+	return quorum.ListPage{Cursor: "more"}, nil
+}
+
+func (w slowBulkWork) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error {
+	time.Sleep(time.Second)
+	w.calls.Add(1)
+	return w.replica.Batch(ctx, reads, writes, memory)
+}
+
+func TestExportsReadFewPagesAtOnce(t *testing.T) {
+	work := slowBulkWork{newReplica(t), new(atomic.Int64)}
+	inBubble(t, work.replica, func(c *Config) { c.Coordinator = work }, func(t *testing.T, p *pipes, _ *Server) {
+		var exports connSet
+		for range 4 {
+			exports.add(p.hold(rawRequest("", "GET /v1/export/b", "")))
+		}
+		time.Sleep(1500 * time.Millisecond)
+		assert.EqualValues(t, 2, work.calls.Load())
+		exports.close()
+		time.Sleep(time.Second)
+	})
+}
+
+func TestTransfersEndWhenTheirClientHasGone(t *testing.T) {
+	// The import needs minutes for the first kilobyte, so it has no reason to read the rest.
+	var compressed strings.Builder
+	compressor := gzip.NewWriter(&compressed)
+	_, err := io.WriteString(compressor, strings.Repeat(importLine, 500)+strings.Repeat(" ", 1<<20))
+	require.NoError(t, err)
+	require.NoError(t, compressor.Close())
+
+	for name, sent := range map[string]string{
+		"export": rawRequest("", "GET /v1/export/b", ""),
+		"import": rawRequest("", "POST /v1/import/b", compressed.String()+strings.Repeat("x", 1<<20)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			work := slowBulkWork{newReplica(t), new(atomic.Int64)}
+			inBubble(t, work.replica, func(c *Config) { c.Coordinator = work }, func(t *testing.T, p *pipes, _ *Server) {
+				require.NoError(t, p.hold(sent).Close())
+				time.Sleep(time.Hour)
+				assert.Positive(t, work.calls.Load())
+				assert.LessOrEqual(t, work.calls.Load(), int64(2))
+			})
+		})
+	}
+}
+
+func TestImportSkipsLinesBeyondMaxValue(t *testing.T) {
+	inBubble(t, newReplica(t), func(c *Config) { c.MaxValue = 1000 }, func(t *testing.T, p *pipes, _ *Server) {
+		lines := `{"key":"` + strings.Repeat(" ", 1<<20) + "\"}\n" + importLine
+		failure := problemOn(t, p.hold(rawRequest("", "POST /v1/import/b?key_field=key", lines)))
+		assert.Contains(t, failure.Detail, "line 1: line is longer than")
+		assert.EqualValues(t, 1, failure.Import.Imported)
+	})
+}
+
+func TestEscapesDoNotInflateResponses(t *testing.T) {
+	inBubble(t, newReplica(t), nil, func(t *testing.T, _ *pipes, s *Server) {
+		zeros := make([]byte, 100<<10)
+		local := s.LocalClient().With(goclient.Options{ContentType: "text/plain"})
+		_, err := local.Put(t.Context(), "b", "k", zeros)
+		require.NoError(t, err)
+		object, err := s.LocalClient().Get(t.Context(), "b", "k")
+		require.NoError(t, err)
+		assert.Equal(t, zeros, object.Values[0].Data)
+		assert.Less(t, len(object.Raw), 2*len(zeros))
 	})
 }
 
@@ -198,5 +323,48 @@ func TestLocalRequestsAreNotInHTTPMetrics(t *testing.T) {
 		require.NoError(t, err)
 		assert.Regexp(t, `rondo_http_requests_total.*op="import".* 1\n`, scrape)
 		assert.NotRegexp(t, `rondo_http_requests_total.*op="batch".* 1\n`, scrape)
+	})
+}
+
+// congestedCluster is a coordinator whose listings have two pages, and whose batches take ten seconds to
+// store 50 of their writes.
+type congestedCluster struct{ *replica }
+
+func (congestedCluster) List(_ context.Context, _ string, o quorum.ListOptions) (page quorum.ListPage, _ error) {
+	for i := range api.MaxPageKeys {
+		page.Keys = append(page.Keys, fmt.Sprint(i))
+		page.Objects = append(page.Objects, oneValue(strings.Repeat("x", 1500)))
+	}
+	if o.Cursor == "" {
+		page.Cursor = "more"
+	}
+	return page, nil
+}
+
+func (c congestedCluster) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error {
+	time.Sleep(10 * time.Second)
+	stored := min(len(writes), 50)
+	for i := stored; i < len(writes); i++ {
+		writes[i].Err = request.OverloadedError(request.TooManyBytes)
+	}
+	return c.replica.Batch(context.WithoutCancel(ctx), reads, writes[:stored], memory)
+}
+
+// The import makes progress, but reads no input for minutes.
+func TestExportCanBePipedIntoSlowImport(t *testing.T) {
+	cluster := congestedCluster{newReplica(t)}
+	inBubble(t, cluster.replica, func(c *Config) { c.Coordinator = cluster }, func(t *testing.T, p *pipes, _ *Server) {
+		download := p.hold(rawRequest("", "GET /v1/export/b", ""))
+		defer download.Close()
+		export, err := http.ReadResponse(bufio.NewReader(download), nil)
+		require.NoError(t, err)
+
+		upload := p.hold("POST /v1/import/b HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n")
+		defer upload.Close()
+		_, err = io.Copy(httputil.NewChunkedWriter(upload), export.Body)
+		require.NoError(t, err)
+		_, err = io.WriteString(upload, "0\r\n\r\n")
+		require.NoError(t, err)
+		assert.Equal(t, http.StatusOK, statusOn(upload))
 	})
 }

@@ -102,9 +102,10 @@ func TestInvalidTxnLocksNothing(t *testing.T) {
 	for _, body := range []string{"", "{}", "[", "[]", " [ ] ", valid + valid} {
 		c.refused(postTxn("", body), "send an array")
 	}
-	for _, header := range []string{"If-Match", "If-None-Match", "Rondo-Context", "Idempotency-Key", "Idempotent-Key"} {
+	for _, header := range []string{"If-Match", "If-None-Match", "Rondo-Context", "Idempotent-Key"} {
 		c.refused(postTxn("", valid, header, "1"), header)
 	}
+	c.refused(postTxn("", valid, "Idempotency-Key", ""), "is empty")
 	c.refused(postTxn("?w=1", valid), "unknown parameter")
 	c.refused(postTxn("", putMany("a", api.MaxTxnOperations+1, "1")), "at most 100")
 	c.want(504, postTxn("?deadline=2000-01-01T00:00:00Z", valid))
@@ -216,7 +217,7 @@ func testTxnResults(c *client) {
 		{"bucket":%[1]q,"get":"3"},
 		{"bucket":%[1]q,"get":"missing"},
 		{"bucket":%[2]q,"put":"0","base64":"/w==","ttl":"1h","context":"none"}]`,
-		bucket, c.txnBucket(), first.Revision), "Idempotency-Key", requestID(time.Now()))
+		bucket, c.txnBucket(), first.Revision), "Idempotency-Key", "order of "+bucket)
 	second := decodeBody[api.TxnResult](t, c.want(200, mixed))
 	var got []string
 	for _, result := range second.Results {

@@ -57,6 +57,7 @@ func (b *bucket) choice(name string, describe func() api.Choice) api.Choice {
 	}
 	choice.Choice = name
 	if choice.InUse {
+		choice.Request = ""
 		choice.Command = ""
 	}
 	return choice
@@ -66,11 +67,23 @@ func notApplicable(reason string) api.Choice {
 	return api.Choice{State: api.ChoiceNotApplicable, Summary: reason}
 }
 
-func (b *bucket) command(flags ...string) string {
-	if strings.HasPrefix(b.name, "-") {
-		return "rondo buckets set " + strings.Join(flags, " ") + " -- " + b.name
+// setting is a consistency level of a bucket.
+type setting struct{ name, level string }
+
+// setAdvice fills in the request and the command that apply changes to the bucket.
+func (b *bucket) setAdvice(choice *api.Choice, changes ...setting) {
+	var fields, flags []string
+	for _, change := range changes {
+		fields = append(fields, fmt.Sprintf("%q:%q", change.name, change.level))
+		flags = append(flags, "--"+change.name, change.level)
 	}
-	return "rondo buckets set " + b.name + " " + strings.Join(flags, " ")
+	choice.Request = fmt.Sprintf("PATCH /v1/buckets/%s {%s}", b.name, strings.Join(fields, ","))
+
+	arguments := b.name + " " + strings.Join(flags, " ")
+	if strings.HasPrefix(b.name, "-") {
+		arguments = strings.Join(flags, " ") + " -- " + b.name
+	}
+	choice.Command = "rondo buckets set " + arguments
 }
 
 func (b *bucket) readOne() api.Choice {
@@ -83,7 +96,7 @@ func (b *bucket) readOne() api.Choice {
 	choice.ToleratedNow = new(b.readTolerance(b.settings.R))
 	choice.Consequences = []string{"A client may not see its own write, unless it sends the context of its session."}
 	choice.Consequences = append(choice.Consequences, b.readReplicaCaveat()...)
-	choice.Command = b.command("--r one")
+	b.setAdvice(&choice, setting{"r", "one"})
 	return choice
 }
 
@@ -100,19 +113,19 @@ func (b *bucket) local() api.Choice {
 
 	// Levels that are already weaker than local stay as they are.
 	after := b.settings
-	var flags []string
+	var changes []setting
 	if spansRegions(after.R) {
 		after.R = request.LocalQuorum
-		flags = append(flags, "--r local")
+		changes = append(changes, setting{"r", "local"})
 	}
 	if spansRegions(after.W) {
 		after.W = request.LocalQuorum
-		flags = append(flags, "--w local")
+		changes = append(changes, setting{"w", "local"})
 		if spansRegions(after.DW) {
-			flags = append(flags, "--dw local")
+			changes = append(changes, setting{"dw", "local"})
 		}
 	}
-	choice.InUse = len(flags) == 0
+	choice.InUse = len(changes) == 0
 	choice.ToleratedFailures = new(min(b.readTolerance(after.R), b.writeTolerance(after.W)))
 	choice.ToleratedNow = new(min(b.readTolerance(b.settings.R), b.writeTolerance(b.settings.W)))
 	choice.Consequences = []string{
@@ -120,7 +133,7 @@ func (b *bucket) local() api.Choice {
 		"The share of stale reads applies to the writes as they were made. Once writes are local too, other regions miss them for as long as the replication lag.",
 	}
 	choice.Consequences = append(choice.Consequences, b.readReplicaCaveat()...)
-	choice.Command = b.command(flags...)
+	b.setAdvice(&choice, changes...)
 	return choice
 }
 
@@ -150,10 +163,10 @@ func (b *bucket) writeOne() api.Choice {
 	if b.settings.N > 1 {
 		choice.Consequences = append(choice.Consequences, blocksAutoRemoval)
 	}
-	choice.Command = b.command("--w one")
+	b.setAdvice(&choice, setting{"w", "one"})
 	if b.settings.N == 1 && spansRegions(b.settings.DW) {
 		// The command lowers dw only if it exceeds w within a region, which it cannot with one replica.
-		choice.Command = b.command("--w one", "--dw one")
+		b.setAdvice(&choice, setting{"w", "one"}, setting{"dw", "one"})
 	}
 	return choice
 }
@@ -166,7 +179,7 @@ func (b *bucket) writeUnsynced() api.Choice {
 	if b.settings.N > 1 {
 		choice.Consequences = append(choice.Consequences, blocksAutoRemoval)
 	}
-	choice.Command = b.command("--dw 0")
+	b.setAdvice(&choice, setting{"dw", "0"})
 	return choice
 }
 

@@ -2,6 +2,7 @@ package advice
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -51,10 +52,20 @@ func TestToleranceAndCommands(t *testing.T) {
 				continue
 			}
 			flags := strings.TrimPrefix(choice.Command, "rondo buckets set b ")
+			assert.Equal(t, requestFor(flags), choice.Request)
 			got = append(got, fmt.Sprintf("%d/%d %s", *choice.ToleratedFailures, *choice.ToleratedNow, flags))
 		}
 		if text := strings.Join(got, "; "); text != test.want {
 			t.Errorf("%+v in %+v:\ngot  %s\nwant %s", test.settings, test.regions, text, test.want)
 		}
 	}
+}
+
+// requestFor returns the request that is equivalent to "rondo buckets set b" with flags.
+func requestFor(flags string) string {
+	if flags == "" {
+		return ""
+	}
+	fields := regexp.MustCompile(`--(\w+) (\w+)`).ReplaceAllString(flags, `"$1":"$2"`)
+	return "PATCH /v1/buckets/b {" + strings.ReplaceAll(fields, " ", ",") + "}"
 }

@@ -179,7 +179,7 @@ func bodyReadError(err error, received, declared, limit int64) error {
 	case errors.As(err, &tooLarge):
 		return problem.Reject(api.CodeTooLarge, "the body exceeds the limit of %d bytes", limit)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return problem.Invalid("the body did not arrive within the request's timeout: received %d bytes", received)
+		return problem.Reject(api.CodeQuorumTimeout, "the body did not arrive within the request's timeout: received %d bytes; try again, or allow a longer timeout", received)
 	case declared > 0:
 		return problem.Invalid("the body ended after %d of %d bytes: nothing was written", received, declared)
 	}

@@ -136,6 +136,8 @@ type LogDetails struct {
 	DryRun bool
 	// ExportsHashes is set if the request asks for the password hashes of all users.
 	ExportsHashes bool
+	// Forced is set if the query overrides the ownership of the backup location.
+	Forced bool
 	// RingEffect summarizes what a ring change does to regions and nodes.
 	RingEffect string
 	// ReplicasAsked is when an operation on one key was passed to the coordinator.

@@ -8,9 +8,11 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // fieldsThatMayBeEmpty lists the fields for which "" is an ordinary value. In any other, it probably
@@ -40,12 +42,29 @@ func ReadSingleJSONField[T any](c *Call, name, usage string) (T, error) {
 	return value, nil
 }
 
+// CheckJSON is api.CheckJSON for input that is rejected if it is invalid. It takes a second pass to say
+// where the syntax is wrong.
+func CheckJSON(text []byte) error {
+	err := api.CheckJSON(text)
+	if !errors.Is(err, jsontext.ErrSyntax) {
+		return err
+	}
+	syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage)))
+	if !ok {
+		return err
+	}
+	before := text[:max(syntax.Offset-1, 0)] // Offset includes the offending byte
+	line := 1 + bytes.Count(before, []byte("\n"))
+	column := 1 + utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:])
+	return fmt.Errorf("%w at line %d, column %d (%w)", err, line, column, syntax)
+}
+
 // DecodeJSON decodes body into target, a pointer to a map or to a struct with json tags. It is
 // stricter than encoding/json: field names must be known, match in case, and occur only once, and
 // no field may be null or, apart from fieldsThatMayBeEmpty, an empty string. Each error ends with
 // usage, which should show a valid body.
 func DecodeJSON(body []byte, target any, usage string) error {
-	if err := api.CheckJSON(body); err != nil {
+	if err := CheckJSON(body); err != nil {
 		return problem.Invalid("%v; %s", err, usage)
 	}
 	if err := decodeValue(body, reflect.ValueOf(target).Elem()); err != nil {
@@ -57,7 +76,7 @@ func DecodeJSON(body []byte, target any, usage string) error {
 // DecodeMergePatch returns the fields of a JSON merge patch (RFC 7396) for the struct T. It validates
 // them like DecodeJSON, but accepts null, for which the result has a nil value.
 func DecodeMergePatch[T any](body []byte, usage string) (map[string]json.RawMessage, error) {
-	if err := api.CheckJSON(body); err != nil {
+	if err := CheckJSON(body); err != nil {
 		return nil, problem.Invalid("%v; %s", err, usage)
 	}
 	patch := map[string]json.RawMessage{}

@@ -166,13 +166,13 @@ func (c *Call) topologyProblem(err *topology.Error) *api.Problem {
 // consensusTimeoutProblem describes a change of cluster metadata that timed out, and may still be
 // committed.
 func (c *Call) consensusTimeoutProblem() *api.Problem {
-	command := "rondo ring status"
+	check := "GET /v1/cluster/ring (rondo ring status)"
 	if c.Op == "users" {
-		command = "rondo user list"
+		check = "GET /v1/users (rondo user list)"
 	}
 	return &api.Problem{
 		Code:    api.CodeRingUnavailable,
 		Outcome: api.Unknown,
-		Detail:  "timed out waiting for the other members; " + command + " shows whether the change was committed",
+		Detail:  "timed out waiting for the other members; " + check + " shows whether the change was committed",
 	}
 }

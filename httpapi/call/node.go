@@ -32,7 +32,8 @@ type Node interface {
 	Layout() *ring.Layout
 
 	// ReadOnlyReason says why the node refuses writes: an operator has made the cluster read-only, or
-	// a backup has paused them. It returns "" if writes are allowed. Every write calls it.
+	// a backup has paused those to linearizable buckets. It returns "" if all writes are allowed. Every
+	// write calls it.
 	ReadOnlyReason() string
 
 	// Formed is closed once the ring is known and the node has tried to contact its members.

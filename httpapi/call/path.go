@@ -152,5 +152,9 @@ func IsPrintable(s string) bool {
 
 // NoSuchPathError returns the error for a path that the API does not have.
 func (c *Call) NoSuchPathError() error {
+	switch strings.TrimPrefix(strings.TrimSuffix(c.Request.URL.Path, "/"), "/v1") {
+	case "/health", "/healthz", "/healthcheck", "/ready", "/readyz", "/live", "/livez", "/ping", "/status":
+		return problem.Reject(problem.NoSuchPath, "the API has no path %s; use GET /readyz for a load balancer, GET /livez for a liveness probe, or GET /v1/cluster/health for the whole cluster", problem.QuoteInput(c.Request.URL.Path))
+	}
 	return problem.Reject(problem.NoSuchPath, "the API has no path %s; see /docs or /openapi.json for all paths", problem.QuoteInput(c.Request.URL.Path))
 }

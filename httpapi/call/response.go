@@ -264,8 +264,10 @@ func (r *Response) SendJSONLine(document any) error {
 }
 
 // ExtendWriteDeadline gives the client LineTimeout to receive the next line of a stream.
-func (r *Response) ExtendWriteDeadline() {
-	deadline := time.Now().Add(LineTimeout)
+func (r *Response) ExtendWriteDeadline() { r.setWriteTimeout(LineTimeout) }
+
+func (r *Response) setWriteTimeout(timeout time.Duration) {
+	deadline := time.Now().Add(timeout)
 	r.markBrokenOnError(http.NewResponseController(r.writer).SetWriteDeadline(deadline))
 }
 

@@ -14,8 +14,10 @@ import (
 	"github.com/rondodb/rondo/httpapi/problem"
 )
 
-// A body of unlimited size can have no timeout as a whole. Its client must instead make some progress
-// within each LineTimeout.
+// StallTimeout is how long the client of a stream may make no progress. A body of unlimited size can have
+// no timeout as a whole. It is long because an export may be piped into an import, and either can wait
+// minutes for memory or for replicas. A disconnect is noticed independently of it.
+const StallTimeout = 15 * time.Minute
 
 // lastWriteTimeout is how long a client may take to receive the rest of a stream that has been canceled.
 const lastWriteTimeout = time.Second
@@ -26,7 +28,23 @@ type BodyStream struct {
 	ctx  context.Context
 	stop func() bool
 	err  error // repeated by all later reads; net/http would report a truncation only once
+
+	cancel context.CancelFunc // ends ctx
+	ahead  chan bodyChunk     // nil without ReadAhead; closed after the chunk that has an error
+	chunk  bodyChunk          // the rest of the chunk that was taken from ahead last
 }
+
+// bodyChunk is the result of one read from the network.
+type bodyChunk struct {
+	data []byte
+	err  error
+}
+
+// ReadAhead buffers up to 4 MiB, which is about what a client's kernel does.
+const (
+	readAheadChunks    = 1024
+	readAheadChunkSize = 4 << 10
+)
 
 // NewBodyStream returns a reader for the body, whose reads fail once ctx has ended. encodings lists the
 // values of Content-Encoding that the caller decodes. The caller must call Close. The connection is not
@@ -40,28 +58,69 @@ func (c *Call) NewBodyStream(ctx context.Context, encodings ...string) (*BodyStr
 	}
 	c.Response.CloseConnection() // an interrupted read leaves it unusable
 	controller := http.NewResponseController(c.Response.writer)
+	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(ctx, func() {
 		_ = controller.SetReadDeadline(time.Now()) // fails only if there is no connection to wait for
 	})
-	return &BodyStream{call: c, ctx: ctx, stop: stop}, nil
+	return &BodyStream{call: c, ctx: ctx, cancel: cancel, stop: stop}, nil
+}
+
+// ReadAhead receives the body in the background from now on. A disconnect arrives behind the bytes that
+// the client has sent, so the request's context would otherwise end only once those have been processed.
+// It may be called once.
+func (b *BodyStream) ReadAhead() {
+	if b.err != nil {
+		return
+	}
+	b.ahead = make(chan bodyChunk, readAheadChunks)
+	go func() {
+		defer close(b.ahead)
+		for {
+			buf := make([]byte, readAheadChunkSize)
+			n, err := b.receive(buf)
+			b.ahead <- bodyChunk{buf[:n], err}
+			if err != nil {
+				return
+			}
+		}
+	}()
 }
 
 // Read implements io.Reader.
-func (b *BodyStream) Read(buf []byte) (int, error) {
-	if b.err != nil {
-		return 0, b.err
+func (b *BodyStream) Read(buf []byte) (n int, err error) {
+	switch {
+	case b.err != nil:
+	case b.ahead != nil:
+		n, b.err = b.readBuffered(buf)
+	default:
+		n, b.err = b.receive(buf)
 	}
-	b.call.setReadDeadline(time.Now().Add(LineTimeout))
-	b.err = b.ctx.Err() // checked second, because the new deadline may have undone an interruption
-	if b.err != nil {
-		return 0, b.err
-	}
-	n, err := b.call.Request.Body.Read(buf)
-	b.err = err
-	if err == io.EOF {
+	if b.err == io.EOF {
 		b.call.bodyUnread = false
 	}
-	return n, err
+	return n, b.err
+}
+
+// receive reads from the network.
+func (b *BodyStream) receive(buf []byte) (int, error) {
+	b.call.setReadDeadline(time.Now().Add(StallTimeout))
+	if err := b.ctx.Err(); err != nil { // checked second, because the new deadline may have undone an interruption
+		return 0, err
+	}
+	return b.call.Request.Body.Read(buf)
+}
+
+// readBuffered reads what ReadAhead has received.
+func (b *BodyStream) readBuffered(buf []byte) (int, error) {
+	if len(b.chunk.data) == 0 {
+		b.chunk = <-b.ahead
+	}
+	n := copy(buf, b.chunk.data)
+	b.chunk.data = b.chunk.data[n:]
+	if len(b.chunk.data) > 0 {
+		return n, nil
+	}
+	return n, b.chunk.err
 }
 
 // Err explains why the body could not be read. It returns nil if no read has failed.
@@ -70,7 +129,7 @@ func (b *BodyStream) Err() error {
 	case b.err == nil, b.err == io.EOF:
 		return nil
 	case errors.Is(b.err, os.ErrDeadlineExceeded):
-		return problem.Invalid("no part of the body has arrived for %v", LineTimeout)
+		return problem.Invalid("no part of the body has arrived for %v", StallTimeout)
 	}
 	return problem.Invalid("the body was cut off: %v", b.err)
 }
@@ -78,6 +137,12 @@ func (b *BodyStream) Err() error {
 // Close prepares for the response, since the server's write timeout may have passed long ago.
 func (b *BodyStream) Close() {
 	b.stop()
+	b.cancel()
+	if b.ahead != nil && b.err == nil {
+		b.call.setReadDeadline(time.Now())
+		for range b.ahead { // the body must not be read after the handler has returned
+		}
+	}
 	b.call.Response.ExtendWriteDeadline()
 }
 
@@ -111,7 +176,7 @@ func (s *LineStream) Begin() {
 }
 
 // Write sends data to the network. It fails unless the client receives MaxBuffered bytes within each
-// LineTimeout.
+// StallTimeout.
 func (s *LineStream) Write(data []byte) (int, error) {
 	s.Begin()
 	for chunk := range slices.Chunk(data, MaxBuffered) {
@@ -129,7 +194,7 @@ func (s *LineStream) extendDeadline() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() == nil {
-		s.response.ExtendWriteDeadline()
+		s.response.setWriteTimeout(StallTimeout)
 	}
 }
 

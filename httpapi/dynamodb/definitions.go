@@ -205,7 +205,7 @@ func (x *operationCall) checkEncryption(sse *sseSpecification) error {
 	case sse.SSEType != "" && sse.SSEType != "KMS":
 		return item.InvalidParameterf("SSEType %.20s is not supported: omit it", sse.SSEType)
 	case !x.config.EncryptedDisks:
-		return item.Errorf("SSESpecification is not supported by this cluster: Rondo does not encrypt data at rest, so put the data directories on encrypted disks, and start all nodes with --encrypted-disks")
+		return item.Errorf("SSESpecification is not supported by this cluster: Rondo does not encrypt data at rest, so put the data directories on encrypted disks, and start all nodes with --encrypted-disks (RONDO_ENCRYPTED_DISKS=true)")
 	}
 	return nil
 }

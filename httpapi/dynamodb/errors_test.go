@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestMessagesBeginWithDynamoDBsPhrase(t *testing.T) {
@@ -11,22 +13,31 @@ func TestMessagesBeginWithDynamoDBsPhrase(t *testing.T) {
 	const invalid = "One or more parameter values were invalid: "
 	put := func(attribute string) string { return `"Item":{"pk":{"S":"a"},` + attribute + `}` }
 	for _, test := range []struct{ operation, fields, phrase string }{
-		{"UpdateItem", keyA + `,"UpdateExpression":"SET prefs.theme = :one",` + one, "The document path provided in the update expression is invalid for update"},
 		{"UpdateItem", keyA + `,"UpdateExpression":"SET n = n + :one",` + one, "The provided expression refers to an attribute that does not exist in the item"},
 		{"UpdateItem", keyA + `,"UpdateExpression":"SET"`, "Invalid UpdateExpression: Syntax error"},
-		{"PutItem", put(`"s":{"S":"` + strings.Repeat("x", 410_000) + `"}`), "Item size has exceeded the maximum allowed size"},
 		{"PutItem", put(`"n":{"N":"one"}`), "The parameter cannot be converted to a numeric value: one"},
 		{"PutItem", `"Item":{"other":{"S":"a"}}`, invalid + "Missing the key pk in the item"},
 		{"PutItem", `"Item":{"pk":{"N":"1"}}`, invalid + "Type mismatch for key pk expected: S actual: N"},
-		{"GetItem", `"Key":{"other":{"S":"a"}}`, "The provided key element does not match the schema"},
-		{"GetItem", `"Key":{"pk":{"N":"1"}}`, "The provided key element does not match the schema"},
 		{"Scan", `"Limit":0`, "1 validation error detected: Value '0' at 'limit' failed to satisfy constraint"},
-		{"BatchGetItem", `"RequestItems":{"absent":{"Keys":[{}]}}`, "Requested resource not found: Table: absent not found"},
 	} {
 		message := decode[struct{ Message string }](t, c.try(test.operation, test.fields).body).Message
 		if !strings.HasPrefix(message, test.phrase) {
 			t.Errorf("%s %.100s:\n got %q\nwant the prefix %q", test.operation, test.fields, message, test.phrase)
 		}
+	}
+}
+
+func TestMessagesThatApplicationsCompareAreExact(t *testing.T) {
+	c := newTable(t, simpleTable).withHeader("Traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
+	for _, test := range []struct{ operation, fields, message string }{
+		{"UpdateItem", keyA + `,"UpdateExpression":"SET prefs.theme = :one",` + one, "The document path provided in the update expression is invalid for update"},
+		{"PutItem", `"Item":{"pk":{"S":"a"},"s":{"S":"` + strings.Repeat("x", 410_000) + `"}}`, "Item size has exceeded the maximum allowed size"},
+		{"GetItem", `"Key":{"other":{"S":"a"}}`, "The provided key element does not match the schema"},
+		{"GetItem", `"Key":{"pk":{"N":"1"}}`, "The provided key element does not match the schema"},
+		{"BatchGetItem", `"RequestItems":{"absent":{"Keys":[{}]}}`, "Requested resource not found"},
+		{transactGet, transactItems(`{"Get":{"TableName":"absent",` + keyA + `}}`), "Requested resource not found"},
+	} {
+		assert.Equal(t, test.message, decode[struct{ Message string }](t, c.try(test.operation, test.fields).body).Message)
 	}
 }
 

@@ -145,7 +145,7 @@ func TestMultiAttributeKeyRules(t *testing.T) {
 	const numbers = `"id":{"N":"1"},"k0":{"N":"1"},"k1":{"N":"2"},"k2":{"N":"1"},"k3":{"N":"1"}`
 	c.invalid("Query", query(partition)+`,"ExclusiveStartKey":{`+numbers+`,"k4":{"S":"a"},"k5":{"S":"a"}}`, "outside query boundaries")
 	c.invalid("PutItem", `"Item":{"id":{"N":"1"},"k5":{"N":"1"}}`, "Type mismatch for Index Key k5")
-	long := `{"S":"` + strings.Repeat("x", 1024) + `"}`
+	long := `{"S":"` + strings.Repeat(`\u0000`, 1024) + `"}` // a zero byte counts twice
 	c.invalid("PutItem", `"Item":{`+numbers+`,"k4":`+long+`,"k5":`+long+`}`, "together are longer")
 
 	c = c.withNewName()

@@ -34,16 +34,11 @@ func (x *operationCall) openItem(accepted []string, action auth.Action) (*table,
 	if err := x.parseParameters(accepted); err != nil {
 		return nil, err
 	}
-	return x.openKey(&x.params, action)
-}
-
-// openKey opens the table that the parameters name, sets x.Key, and authorizes the action.
-func (x *operationCall) openKey(p *parameters, action auth.Action) (*table, error) {
-	t, err := x.openTable(p.tableName)
+	t, err := x.openTable(x.params.tableName)
 	if err != nil {
 		return nil, err
 	}
-	x.Key, err = p.storageKey(t)
+	x.Key, err = x.params.storageKey(t)
 	if err != nil {
 		return nil, err
 	}
@@ -56,6 +51,14 @@ func (p *parameters) storageKey(t *table) (string, error) {
 		return t.StorageKey(p.item)
 	}
 	return t.ParseKey(p.key)
+}
+
+// mismatchesKeySchema reports whether Item or Key is present, but has the wrong key attributes or types.
+func (p *parameters) mismatchesKeySchema(t *table) bool {
+	if p.item != nil {
+		return !t.Key.IsIn(p.item)
+	}
+	return p.key != nil && !t.Key.Matches(p.key)
 }
 
 // collectionKey returns the partition key in the parameter Item or Key.

@@ -143,7 +143,7 @@ func TestRefusalsWriteNothing(t *testing.T) {
 	} {
 		c.invalid(test.operation, test.fields, test.message)
 	}
-	c.fails("BatchWriteItem", `"RequestItems":{"$T":[`+putRequest("b")+`],"missing":[`+putRequest("b")+`]}`, "ResourceNotFoundException", "missing")
+	c.fails("BatchWriteItem", `"RequestItems":{"$T":[`+putRequest("b")+`],"missing":[`+putRequest("b")+`]}`, "ResourceNotFoundException", "Requested resource not found")
 	c.fails("PutItem", put(`"x":{"N":1}`), "SerializationException", "expected a string")
 	c.fails("ExecuteTransaction", "", "UnknownOperationException", "TransactWriteItems")
 	c.fails("ExecuteStatement", `"Statement":"DELETE FROM $T"`, "UnknownOperationException", "PartiQL")

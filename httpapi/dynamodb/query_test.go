@@ -232,9 +232,16 @@ func TestIndexProjections(t *testing.T) {
 	// A local index can fetch the rest of the item.
 	c.want("Query", inA+`,"IndexName":"local","ConsistentRead":true`, `{"Items":[{`+keys+`}],"Count":1,"ScannedCount":1}`)
 	c.want("Query", inA+`,"IndexName":"local","ProjectionExpression":"y"`, `{"Items":[{"y":{"N":"2"}}],"Count":1,"ScannedCount":1}`)
+}
 
-	long := strings.Repeat("x", 1024)
-	c.invalid("PutItem", `"Item":{"pk":{"S":"`+long+`"},"sk":{"N":"1"},"g":{"S":"`+long+`"}}`, "together are longer")
+func TestLongestIndexKeysAreSorted(t *testing.T) {
+	c := newTable(t, attributes("pk:S", "g:S", "s:S")+","+keySchema("pk")+`,"BillingMode":"PAY_PER_REQUEST","GlobalSecondaryIndexes":[`+index("global", "ALL", "g", "s")+`]`)
+	partition := `{"S":"` + strings.Repeat("x", 2048) + `"}`
+	for pk, last := range map[string]string{"a": "2", "b": "1"} {
+		c.ok("PutItem", `"Item":{"pk":{"S":"`+pk+`"},"g":`+partition+`,"s":{"S":"`+strings.Repeat("x", 1023)+last+`"}}`)
+	}
+	c.want("Query", `"IndexName":"global","ProjectionExpression":"pk","KeyConditionExpression":"g = :g","ExpressionAttributeValues":{":g":`+partition+`}`,
+		`{"Items":[{"pk":{"S":"b"}},{"pk":{"S":"a"}}],"Count":2,"ScannedCount":2}`)
 }
 
 func TestQueryOfOneItemHasOnePage(t *testing.T) {

@@ -72,6 +72,9 @@ func (x *operationCall) openTable(nameOrARN string) (*table, error) {
 		return nil, err
 	}
 	t, err := x.service.findTable(layout, x.Bucket)
+	if hasCode(err, api.CodeKeyNotFound) && x.operation.isOnItems() { // DynamoDB then omits the name
+		return nil, newError(resourceNotFound, api.CodeKeyNotFound, item.MessageNotFound)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +191,7 @@ func (t *table) checkStorable(it item.Item, maxValue int64) (int64, error) {
 	}
 	size := int64(it.StoredSize())
 	if size > maxValue {
-		return 0, item.Errorf("Item size has exceeded the maximum allowed size: the item has %d bytes as JSON, but this node's limit is %d (--max-value)", size, maxValue)
+		return 0, item.Errorf("Item size has exceeded the maximum allowed size: the item has %d bytes as JSON, but this node's limit is %d (--max-value, RONDO_MAX_VALUE)", size, maxValue)
 	}
 	return size, nil
 }

@@ -150,7 +150,7 @@ func (x *operationCall) createTable() error {
 		case current.Table != "":
 			return current, tableExistsError(name)
 		case !isUnconfigured(current):
-			return current, newError(resourceInUse, api.CodeConflict, "%s is a bucket with settings of its own: use another name, or delete the bucket with \"rondo buckets drop\"", name)
+			return current, newError(resourceInUse, api.CodeConflict, "%s is a bucket with settings of its own: use another name, or delete the bucket with DELETE /v1/buckets/%[1]s?drop=true (rondo buckets drop)", name)
 		}
 		return definition.ApplyTo(current, nil)
 	})

@@ -55,7 +55,7 @@ func TestTableLifeCycle(t *testing.T) {
 	wantContains(t, c.native(http.MethodDelete, "/v1/buckets/$T?drop=true", "").body, "protected against deletion")
 	wantContains(t, c.ok("UpdateTable", `"BillingMode":"PAY_PER_REQUEST","DeletionProtectionEnabled":false`), `"WriteCapacityUnits":0`)
 	wantContains(t, c.ok("DeleteTable", ""), "DELETING")
-	c.via(1).fails("GetItem", keyA, "ResourceNotFoundException", c.table)
+	c.via(1).fails("GetItem", keyA, "ResourceNotFoundException", "Requested resource not found")
 	c.fails("DescribeContinuousBackups", "", "TableNotFoundException", c.table)
 
 	wantContains(t, c.call("DescribeEndpoints", "").body, c.cluster.nodes[0].HTTPAddr())

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/internal/test/poll"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 const (
@@ -70,7 +71,6 @@ func TestInvalidTransaction(t *testing.T) {
 	for action, message := range map[string]string{
 		`{}`:                            "can only contain one of",
 		`{"Put":{},"Delete":{}}`:        "can only contain one of",
-		`{"Put":{"TableName":"$T"}}`:    "key",
 		actionOn("Get", "k"):            "unknown parameter",
 		actionOn("Delete", "first"):     "multiple operations on one item",
 		actionOn("ConditionCheck", "k"): "needs a ConditionExpression",
@@ -82,7 +82,8 @@ func TestInvalidTransaction(t *testing.T) {
 		c.invalid(transactWrite, transactItems(first, action), message)
 		c.invalid(transactWrite, transactItems(first, action), "(in TransactItems[1])")
 	}
-	c.fails(transactWrite, transactItems(first, strings.ReplaceAll(first, "$T", "missing")), "ResourceNotFoundException", "TransactItems[1]")
+	c.fails(transactWrite, transactItems(first, strings.ReplaceAll(first, "$T", "missing")), "ResourceNotFoundException", "Requested resource not found")
+	c.invalid(transactWrite, transactItems(first, `{"Put":{"TableName":"$T"}}`), "key")
 	c.invalid(transactWrite, transactItems(), "greater than or equal to 1")
 	c.invalid(transactWrite, transactItems(first)+`,"ClientRequestToken":""`, "ClientRequestToken")
 	c.invalid(transactGet, transactItems(first), "unknown parameter")
@@ -103,7 +104,31 @@ func TestInvalidTransaction(t *testing.T) {
 	c.ok(transactWrite, transactItems(many[:100]...)+`,"ClientRequestToken":"$T"`)
 }
 
-// The request has 12 KB, and each update builds an item of 2.5 MB.
+func TestInvalidKeyCancelsTransaction(t *testing.T) {
+	c := newTable(t, simpleTable)
+	const canceled = "TransactionCanceledException"
+	c.fails(transactWrite, transactItems(`{"Put":{"TableName":"$T","Item":{"pk":{"N":"7"}}}}`, actionOn("Put", "a")), canceled, "[ValidationError, None]")
+	c.fails(transactGet, transactItems(actionOn("Get", "a"), `{"Get":{"TableName":"$T","Key":{}}}`), canceled, "[None, ValidationError]")
+	c.invalid(transactWrite, transactItems(actionOn("Put", "")), "empty string")
+	assert.Empty(t, c.readAll("Scan", ""))
+}
+
+func TestTransactionSizeIsThatOfItsItems(t *testing.T) {
+	race.SkipSlow(t) // 4 MB can then take longer than the timeout, which this API cannot raise
+	c := newTable(t, simpleTable)
+	for _, value := range []string{`{"B":"` + strings.Repeat("AAAA", 130_000) + `"}`, `{"S":"` + strings.Repeat(`a\"b`, 130_000) + `"}`} {
+		var puts []string
+		for i := range 10 {
+			puts = append(puts, fmt.Sprintf(`{"Put":{"TableName":"$T","Item":{"pk":{"S":"%d"},"v":%s}}}`, i, value))
+		}
+		c.ok(transactWrite, transactItems(puts...))
+
+		update := actionOn("Update", "u", `"UpdateExpression":"SET v = :v","ExpressionAttributeValues":{":v":`+value+`}`)
+		c.invalid(transactWrite, transactItems(append(puts, update)...), "larger than 4 MB")
+	}
+}
+
+// The request has 16 KB, and each update builds an item of 2.5 MB.
 func TestTransactionStopsBuildingItemsAtItsLimit(t *testing.T) {
 	c := newTable(t, simpleTable)
 	var assignments []string
@@ -112,11 +137,11 @@ func TestTransactionStopsBuildingItemsAtItsLimit(t *testing.T) {
 	}
 	list := strings.Repeat(`{"N":"1e125"},`, 139) + `{"N":"1e125"}`
 	grow := fmt.Sprintf(`"UpdateExpression":"SET %s","ExpressionAttributeValues":{":v":{"L":[%s]}}`, strings.Join(assignments, ","), list)
-	actions := []string{actionOn("Update", "a", grow), actionOn("Update", "b", grow), actionOn("Update", "c", grow)}
+	actions := []string{actionOn("Update", "a", grow), actionOn("Update", "b", grow), actionOn("Update", "c", grow), actionOn("Update", "e", grow)}
 
 	c.invalid(transactWrite, transactItems(actions...), "its updated items have more than that")
 	actions = append(actions, actionOn("Update", "d", grow, `"ConditionExpression":"attribute_exists(pk)"`))
-	c.fails(transactWrite, transactItems(actions...), "TransactionCanceledException", "[None, None, None, ConditionalCheckFailed]")
+	c.fails(transactWrite, transactItems(actions...), "TransactionCanceledException", "[None, None, None, None, ConditionalCheckFailed]")
 	assert.Empty(t, c.readAll("Scan", ""))
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/jsontext"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -43,6 +44,8 @@ type batch struct {
 	writes []quorum.Write
 	isRead []bool // for each operation in request order: whether it is in reads or in writes
 
+	ignoresReadOnly []bool // parallel to writes
+
 	table *schema.Table // of the bucket; nil unless that is a DynamoDB table
 }
 
@@ -74,9 +77,9 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	if err := h.config.Coordinator.Batch(ctx, operations.reads, operations.writes, &c.Memory); err != nil {
 		return err
 	}
-	readOnlyErr := h.checkStillWritable()
 	for i := range operations.writes {
 		write := &operations.writes[i]
+		readOnlyErr := lateWriteError(h.reasonToRefuse(c, operations.ignoresReadOnly[i]))
 		write.Err = cmp.Or(write.Err, readOnlyErr)
 	}
 
@@ -128,8 +131,8 @@ func (h *Handlers) parseBatch(c *call.Call, query *BatchQuery) (*batch, error) {
 // checkOperationList returns an error, which ends with usage, unless body is a JSON array. Depth and
 // encoding are left to the checks of each operation.
 func checkOperationList(body []byte, usage string) error {
-	if !json.Valid(body) {
-		return problem.Invalid("%v; %s", api.CheckJSON(body), usage)
+	if _, rest, ok := jsontext.CutValue(body); !ok || len(rest) > 0 {
+		return problem.Invalid("%v; %s", call.CheckJSON(body), usage)
 	}
 	if bytes.TrimSpace(body)[0] != '[' {
 		return problem.Invalid("the body is not a JSON array; %s", usage)
@@ -182,6 +185,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 		write.Err = checkTableWrite(c, operations.table, &write.Value)
 	}
 	operations.writes = append(operations.writes, write)
+	operations.ignoresReadOnly = append(operations.ignoresReadOnly, op.IgnoreReadOnly)
 	return write.Err == nil
 }
 
@@ -202,7 +206,7 @@ func (h *Handlers) parseOperation(c *call.Call, op *api.Operation, element []byt
 	if err := c.CheckKeyAccess(auth.Write, c.Bucket, c.Key); err != nil {
 		return err
 	}
-	return h.checkWritable()
+	return refusedWriteError(h.reasonToRefuse(c, op.IgnoreReadOnly))
 }
 
 // setWriteValueAndContext sets the value and the context of a write from its operation.
@@ -221,7 +225,7 @@ func (h *Handlers) setWriteValueAndContext(c *call.Call, op *api.Operation, writ
 // operationValue validates and returns what a put, patch, delete or restore writes.
 func (h *Handlers) operationValue(c *call.Call, op *api.Operation) (request.Value, error) {
 	if op.Restore != nil {
-		return h.restoreValue(c, op.Restore)
+		return h.restoreValue(c, op)
 	}
 	if op.Delete {
 		return request.Value{Delete: true}, nil

@@ -34,6 +34,9 @@ func decodeContext(c *call.Call, token string) (*vclock.Context, error) {
 	if token == api.NoContext {
 		return nil, nil
 	}
+	if token == api.Exists {
+		return nil, problem.Invalid("the context %q is a condition for writes: omit it from a read", token)
+	}
 	if len(token) > vclock.MaxToken {
 		return nil, problem.Invalid("a context may have at most %d bytes, but this one has %d", vclock.MaxToken, len(token))
 	}
@@ -46,6 +49,10 @@ func decodeContext(c *call.Call, token string) (*vclock.Context, error) {
 
 // setWriteContext stores in options which versions a write replaces.
 func setWriteContext(c *call.Call, options *quorum.WriteOptions, token string) (err error) {
+	if token == api.Exists {
+		options.MustExist = true
+		return nil
+	}
 	options.EmptyContext = token == api.NoContext
 	options.Context, err = decodeContext(c, token)
 	return err
@@ -99,13 +106,15 @@ func tokenFromConditionalHeaders(header http.Header, token string, hasToken bool
 		return api.NoContext, true, nil
 	case len(ifNoneMatch) == 1:
 		return "", false, problem.Invalid("If-None-Match: %s: on a write it can only be *, which means that the key must not exist", problem.QuoteInput(ifNoneMatch[0]))
+	case ifMatch[0] == "*":
+		return api.Exists, true, nil
 	}
 
 	// A proxy that compresses responses makes ETags weak. The revision in them is still exact.
 	revision := trimQuotes(strings.TrimPrefix(ifMatch[0], "W/"))
 	isNumber := revision != "" && strings.Trim(revision, "0123456789") == ""
-	if !isNumber && revision != api.NoContext {
-		return "", false, problem.Invalid(`If-Match: %s: send one ETag of this key exactly as it was received, such as "1797000000000000001"`, problem.QuoteInput(ifMatch[0]))
+	if !isNumber && revision != api.NoContext && revision != api.Exists {
+		return "", false, problem.Invalid(`If-Match: %s: send one ETag of this key exactly as it was received, such as "1797000000000000001", or * if the key must exist`, problem.QuoteInput(ifMatch[0]))
 	}
 	return revision, true, nil
 }

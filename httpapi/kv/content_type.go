@@ -66,7 +66,7 @@ func storedContentType(declared string, value []byte) (string, error) {
 	if !api.IsJSON(declared) {
 		return declared, nil
 	}
-	if err := api.CheckJSON(value); err != nil {
+	if err := call.CheckJSON(value); err != nil {
 		return "", problem.Invalid("the body is declared %s, but %v: correct it, or send it as text/plain or application/octet-stream", problem.QuoteInput(declared), err)
 	}
 	return declared, nil

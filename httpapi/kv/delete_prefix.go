@@ -80,10 +80,10 @@ func (h *Handlers) DeletePrefix(c *call.Call, query DeletePrefixQuery) error {
 
 // prepareDeletePrefix validates a delete by prefix, and opens its bucket.
 func (h *Handlers) prepareDeletePrefix(c *call.Call, query DeletePrefixQuery) error {
-	if err := h.checkWritable(); err != nil {
+	if err := parseBucket(c, call.KVPrefix); err != nil {
 		return err
 	}
-	if err := parseBucket(c, call.KVPrefix); err != nil {
+	if err := h.checkWritable(c.Bucket); err != nil {
 		return err
 	}
 	if err := rejectKeyHeaders(c.Request.Header, call.SingleKeyOnly); err != nil {
@@ -103,7 +103,7 @@ func (h *Handlers) deletePage(ctx context.Context, c *call.Call, cursor string) 
 	if err := ctx.Err(); err != nil {
 		return 0, "", err
 	}
-	if err := h.checkWritable(); err != nil {
+	if err := h.checkWritable(c.Bucket); err != nil {
 		return 0, "", err
 	}
 	_, settings := h.config.Buckets.Resolve(c.Bucket)
@@ -123,7 +123,7 @@ func (h *Handlers) deletePage(ctx context.Context, c *call.Call, cursor string) 
 			return len(page.Keys) - len(remaining), "", err
 		}
 	}
-	return len(page.Keys), page.Cursor, h.checkStillWritable()
+	return len(page.Keys), page.Cursor, h.checkStillWritable(c.Bucket)
 }
 
 // listPageToDelete lists the page at cursor. Once the response has started, it retries failures.

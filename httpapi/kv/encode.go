@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -41,7 +40,7 @@ func encodingOf(sibling *vclock.Sibling) valueEncoding {
 	switch {
 	case api.IsJSON(sibling.ContentType):
 		return asJSON
-	case isUTF8Text(sibling.ContentType) && utf8.Valid(sibling.Value):
+	case isUTF8Text(sibling.ContentType) && api.IsCompactText(sibling.Value):
 		return asText
 	}
 	return asBase64

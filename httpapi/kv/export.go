@@ -48,12 +48,12 @@ func (h *Handlers) Export(c *call.Call, query ExportQuery) error {
 		return err
 	}
 	defer h.config.Quotas.Release(c.QuotaAccount(), quota.Transfers)
-	ctx, cancel := c.StreamContext()
+	ctx, engine, cancel := h.beginTransfer(c, h.exportMemory)
 	defer cancel()
 	out := c.NewLineStream(ctx)
 	defer out.Close()
 
-	err := h.exportKeys(ctx, c, query, out)
+	err := exportKeys(ctx, c, engine, query, out)
 	if err == nil {
 		out.Begin() // there may have been no keys
 		return nil
@@ -89,8 +89,7 @@ func (h *Handlers) prepareExport(c *call.Call, query ExportQuery) error {
 }
 
 // exportKeys writes the lines, and returns an error unless they are complete.
-func (h *Handlers) exportKeys(ctx context.Context, c *call.Call, query ExportQuery, out io.Writer) error {
-	engine := h.transferEngine(c)
+func exportKeys(ctx context.Context, c *call.Call, engine transfer.Engine, query ExportQuery, out io.Writer) error {
 	if c.Request.Method == http.MethodHead {
 		return checkBucketExists(ctx, engine.Client, c.Bucket)
 	}

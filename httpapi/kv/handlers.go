@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/watch"
@@ -29,6 +31,7 @@ type Coordinator interface {
 	Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error
 
 	List(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
+	BucketNames(ctx context.Context) ([]string, error)
 	Digests(ctx context.Context, bucket string, r request.Level) (api.Digests, error)
 	Explain(ctx context.Context, key ring.Key) (quorum.Explanation, error)
 }
@@ -54,12 +57,15 @@ type Buckets interface {
 type Node interface {
 	call.Node
 
+	// PauseReason is like ReadOnlyReason, but disregards read-only mode.
+	PauseReason() string
+
 	// Buckets returns the sorted names of up to limit buckets in which this node has, or had, keys.
 	Buckets(limit int) ([]string, error)
 
 	// BucketSizes estimates the size of each bucket in the whole cluster. It waits up to a second
-	// for other nodes. complete is false if there may be further buckets without settings.
-	BucketSizes(ctx context.Context) (sizes map[string]api.BucketSize, complete bool)
+	// for other nodes. Buckets may be missing.
+	BucketSizes(ctx context.Context) map[string]api.BucketSize
 }
 
 // Config holds the dependencies and limits of Handlers. Only IsProvisioning is optional.
@@ -89,15 +95,23 @@ type Config struct {
 
 // Handlers serves requests for keys and buckets. It is safe for concurrent use.
 type Handlers struct {
-	config     Config
-	tokens     atomic.Pointer[clusterTokens] // cache for tokenCodec
-	watchReads chan struct{}                 // semaphore for the reads of watchers
+	config      Config
+	tokens      atomic.Pointer[clusterTokens] // cache for tokenCodec
+	watchReads  chan struct{}                 // semaphore for the reads of watchers
+	exportReads *semaphore.Weighted
+
+	// These are separate, or an export that is piped into an import could hold what the import waits for.
+	exportMemory *budget.Pool
+	importMemory *budget.Pool
 }
 
 // New returns the handlers.
 func New(config Config) *Handlers {
 	return &Handlers{
-		config:     config,
-		watchReads: make(chan struct{}, maxWatchReads),
+		config:       config,
+		watchReads:   make(chan struct{}, maxWatchReads),
+		exportReads:  semaphore.NewWeighted(maxExportReads),
+		exportMemory: budget.NewPool(exportMemory),
+		importMemory: budget.NewPool(importMemory),
 	}
 }

@@ -18,8 +18,8 @@ const (
 	// importParallelism is how many batches of one import are written at the same time.
 	importParallelism = 4
 
-	// importRetryTime is how long an import retries a line. It outlasts the failover of a node, but ends
-	// before a proxy gives up on a node that neither reads nor responds.
+	// importRetryTime is how long an import retries a batch without progress. It outlasts the failover of a
+	// node, but ends before a proxy gives up on a node that neither reads nor responds.
 	importRetryTime = 30 * time.Second
 )
 
@@ -48,7 +48,7 @@ func (h *Handlers) Import(c *call.Call, query ImportQuery) error {
 	if err := parseBucket(c, call.ImportPrefix); err != nil {
 		return err
 	}
-	if err := h.checkWritable(); err != nil {
+	if err := h.checkWritable(c.Bucket); err != nil {
 		return err
 	}
 	if err := h.openBucket(c, query.levels); err != nil {
@@ -71,7 +71,7 @@ func (h *Handlers) Import(c *call.Call, query ImportQuery) error {
 
 // importBody runs the import. It returns an error if that stops before the end of the body.
 func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResult, error) {
-	ctx, cancel := c.StreamContext()
+	ctx, engine, cancel := h.beginTransfer(c, h.importMemory)
 	defer cancel()
 	body, err := c.NewBodyStream(ctx, "gzip", "zstd")
 	if err != nil {
@@ -79,15 +79,19 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 	}
 	defer body.Close()
 
-	job, err := h.transferEngine(c).NewImport(body, transfer.ImportOptions{
+	job, err := engine.NewImport(body, transfer.ImportOptions{
 		Bucket:   c.Bucket,
 		KeyField: query.keyField,
 		Write:    client.Options{W: query.levels.w.String(), DW: query.levels.dw.String(), Sloppy: query.sloppy},
+		MaxValue: int(h.config.MaxValue),
 		Parallel: importParallelism,
 		RetryFor: importRetryTime,
 	})
 	if err != nil {
 		return nil, transferProblem(ctx, c, cmp.Or(body.Err(), err))
+	}
+	if job.IsCompressed() {
+		body.ReadAhead() // a few kilobytes can be minutes of work
 	}
 	err = job.Run(ctx)
 	progress := job.Progress()

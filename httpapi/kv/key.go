@@ -8,9 +8,6 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// maxKey is the size limit of a key in bytes. It includes the longest key of a DynamoDB item.
-const maxKey = 2048
-
 // parseKeyAndOpenBucket sets c.Bucket and c.Key from the path after pathPrefix, validates them, and
 // calls openBucket.
 func (h *Handlers) parseKeyAndOpenBucket(c *call.Call, pathPrefix string, requested consistencyLevels) error {
@@ -24,7 +21,7 @@ func (h *Handlers) parseKeyAndOpenBucket(c *call.Call, pathPrefix string, reques
 		return c.NoSuchPathError()
 	}
 	if key == "" {
-		return problem.Invalid(`the key is empty, but must have 1 to %d bytes. To list the bucket, omit the last slash. For the key ".", which many HTTP clients remove from paths, use the key parameter, as in ?key=.`, maxKey)
+		return problem.Invalid(`the key is empty, but must have 1 to %d bytes. To list the bucket, omit the last slash. For the key ".", which many HTTP clients remove from paths, use the key parameter, as in ?key=.`, api.MaxKey)
 	}
 	if err := validateKey(key); err != nil {
 		return err
@@ -40,8 +37,8 @@ func parseBucket(c *call.Call, pathPrefix string) error {
 }
 
 func validateKey(key string) error {
-	if len(key) < 1 || len(key) > maxKey {
-		return problem.Invalid("a key must have 1 to %d bytes, but this one has %d", maxKey, len(key))
+	if len(key) < 1 || len(key) > api.MaxKey {
+		return problem.Invalid("a key must have 1 to %d bytes, but this one has %d", api.MaxKey, len(key))
 	}
 	return nil
 }
@@ -63,6 +60,10 @@ func (h *Handlers) openBucketToSalvage(c *call.Call, requested consistencyLevels
 		return call.NotReadyError(h.config.Node)
 	}
 	if h.config.IsProvisioning != nil && h.config.IsProvisioning(c.Bucket) && !h.config.Node.OutOfService() {
+		if ready, _ := h.config.Node.Ready(); ready {
+			// A 503 would make clients and load balancers avoid a node that serves all other buckets.
+			return problem.Reject(api.CodeConflict, "bucket %s could not be provisioned, and a write would make its default settings permanent: see the warnings in GET /v1/cluster/health", c.Bucket)
+		}
 		return problem.Reject(api.CodeNotReady, "bucket %s is being provisioned: retry when this node is ready", c.Bucket)
 	}
 	id, settings := h.config.Buckets.Resolve(c.Bucket)

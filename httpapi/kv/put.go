@@ -67,7 +67,7 @@ func (h *Handlers) Patch(c *call.Call, query KeyQuery) error {
 
 // checkPatch rejects a patch that is not valid JSON.
 func checkPatch(patch []byte) error {
-	if err := api.CheckJSON(patch); err != nil {
+	if err := call.CheckJSON(patch); err != nil {
 		return problem.Invalid(`a patch must be a JSON object, such as {"a":1}, but %v`, err)
 	}
 	return nil
@@ -93,10 +93,10 @@ func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery) (quorum.WriteOpti
 		FullReceipt: query.fullReceipt || h.config.TraceReplicas,
 		ReturnValue: query.returnValue,
 	}
-	if err := h.checkWritable(); err != nil {
+	if err := h.parseKeyAndOpenBucket(c, call.KVPrefix, query.levels); err != nil {
 		return options, err
 	}
-	if err := h.parseKeyAndOpenBucket(c, call.KVPrefix, query.levels); err != nil {
+	if err := h.checkWritable(c.Bucket); err != nil {
 		return options, err
 	}
 	err := setWriteConditions(c, query, &options)
@@ -106,7 +106,7 @@ func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery) (quorum.WriteOpti
 // writeAndRespond passes a write to the coordinator, and sends the response.
 func (h *Handlers) writeAndRespond(c *call.Call, query *KeyQuery, value request.Value, options quorum.WriteOptions) error {
 	// The cluster may have become read-only while the body was arriving.
-	if err := h.checkWritable(); err != nil {
+	if err := h.checkWritable(c.Bucket); err != nil {
 		return err
 	}
 	table, err := h.tableOf(c)
@@ -123,7 +123,7 @@ func (h *Handlers) writeAndRespond(c *call.Call, query *KeyQuery, value request.
 	c.LogDetails.ReplicasAsked = time.Now()
 	result, err := h.config.Coordinator.Put(ctx, ring.NewKey(c.BucketID, c.Key), value, options)
 	if err == nil {
-		err = h.checkStillWritable()
+		err = h.checkStillWritable(c.Bucket)
 	}
 	if err != nil {
 		c.Body = nil // a slow replica may still be reading the buffer, so it must not be reused

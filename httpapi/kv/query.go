@@ -187,8 +187,8 @@ func keyPartParam(params *call.Query, name string) string {
 
 // checkKeyPartLength rejects a prefix, bound or index value that is longer than any key.
 func checkKeyPartLength(name, value string) error {
-	if len(value) > maxKey {
-		return problem.Invalid("%s may have at most %d bytes, like a key, but it has %d", name, maxKey, len(value))
+	if len(value) > api.MaxKey {
+		return problem.Invalid("%s may have at most %d bytes, like a key, but it has %d", name, api.MaxKey, len(value))
 	}
 	return nil
 }

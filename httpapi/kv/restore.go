@@ -40,7 +40,8 @@ func (b *batch) isSingleRestore() bool {
 // Data that was once acknowledged must be restorable whatever the limits and clocks of this cluster
 // are. But only an admin may go beyond what a PUT can do. Otherwise any writer could evade
 // --max-value, or give a key a revision that keeps it from being garbage collected for years.
-func (h *Handlers) restoreValue(c *call.Call, values []api.Value) (request.Value, error) {
+func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value, error) {
+	values := op.Restore
 	versions := make([]vclock.Sibling, len(values))
 	for i := range values {
 		version, err := restoredVersion(&values[i])
@@ -49,7 +50,7 @@ func (h *Handlers) restoreValue(c *call.Call, values []api.Value) (request.Value
 		}
 		size := int64(len(version.Value))
 		if size > h.config.MaxValue && !c.IsAdmin() {
-			return request.Value{}, problem.Reject(api.CodeTooLarge, "the value has %d bytes, but the limit is %d (--max-value): only an admin can restore it", size, h.config.MaxValue)
+			return request.Value{}, problem.Reject(api.CodeTooLarge, "the value has %d bytes, but the limit is %d (--max-value, RONDO_MAX_VALUE): only an admin can restore it", size, h.config.MaxValue)
 		}
 		versions[i] = version
 	}
@@ -62,7 +63,9 @@ func (h *Handlers) restoreValue(c *call.Call, values []api.Value) (request.Value
 	if revision > maxRevision && !c.IsAdmin() {
 		return request.Value{}, problem.Invalid("revision %d is ahead of this node's clock: correct the clock, or restore as an admin", revision)
 	}
-	return request.RestoreValue(versions, revision), nil
+	value := request.RestoreValue(versions, revision)
+	value.Restore.IfMissing = op.IfMissing
+	return value, nil
 }
 
 // restoredVersion validates one version of a restore, and converts it to a sibling.

@@ -33,6 +33,9 @@ func formatSettings(settings request.Bucket) api.Bucket {
 	if settings.Table != "" {
 		formatted.Table = json.RawMessage(settings.Table)
 	}
+	if settings.NoBackup {
+		formatted.Backup = new(false)
+	}
 	if settings.Linearizable {
 		formatted.Consistency = api.Linearizable
 	}
@@ -167,6 +170,7 @@ func convertSettings(input api.Bucket) (request.Bucket, error) {
 		TTL:          max(ttl, 0), // for a bucket, 0 means no expiry
 		Group:        input.Group,
 		Index:        index,
+		NoBackup:     !input.IsBackedUp(),
 	}
 	if input.DW == "" {
 		return settings, nil

@@ -10,20 +10,46 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
 // maxTransfers limits the concurrent exports and imports on one node.
 const maxTransfers = 8
 
-// transferEngine returns an engine that works with the permissions and the memory of a request.
-func (h *Handlers) transferEngine(c *call.Call) transfer.Engine {
-	return transfer.Engine{Client: h.config.LocalClient(c), Terms: transfer.APITerms, Memory: &c.Memory}
+// maxExportReads limits the pages that the exports of one node read at the same time.
+const maxExportReads = 2
+
+// The sizes of the pools that all exports and all imports of a node share, in bytes.
+const (
+	exportMemory = 96 << 20
+	importMemory = 32 << 20
+)
+
+var errEvicted = errors.New("this transfer was too slow with large values, while others were waiting for the node's memory: use a faster connection or another node, or try again later")
+
+// beginTransfer returns an engine that works with the permissions of a request and the memory of a pool,
+// and a StreamContext that also ends if the pool evicts the engine.
+func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Context, transfer.Engine, context.CancelFunc) {
+	stream, cancel := c.StreamContext()
+	ctx, abort := context.WithCancelCause(stream)
+	engine := transfer.Engine{
+		Client:    h.config.LocalClient(c),
+		Terms:     transfer.APITerms,
+		InNode:    true,
+		Memory:    pool,
+		PageReads: h.exportReads,
+		Evict:     func() { abort(errEvicted) },
+	}
+	return ctx, engine, cancel
 }
 
 // transferProblem converts the error of an export or import that ran under a StreamContext. The code is
 // that of the request that has failed, if there is one.
 func transferProblem(ctx context.Context, c *call.Call, err error) *api.Problem {
+	if errors.Is(context.Cause(ctx), errEvicted) {
+		return c.ProblemFor(&request.Error{Code: api.CodeOverloaded, Detail: errEvicted.Error()})
+	}
 	err = call.StreamError(ctx, err)
 	if errors.As(err, new(*request.Error)) {
 		return c.ProblemFor(err)

@@ -23,6 +23,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/dynamodb"
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
@@ -88,6 +89,7 @@ var eventCounters = map[quorum.Event]Definition{
 type Metrics struct {
 	registry    *prometheus.Registry
 	exporter    http.Handler
+	names       *nodename.Directory
 	definitions map[string]Definition // by name; read-only after New
 
 	httpRequests *requestMetrics
@@ -103,7 +105,7 @@ type Metrics struct {
 	peerReplicaLatency *prometheus.SummaryVec
 	rpcCalls           *prometheus.CounterVec
 	clockSkew          *prometheus.GaugeVec
-	peers              sync.Map     // the *peerSeries of each ring.NodeID that has its own label value
+	peers              sync.Map     // the *peerSeries of each node name that has its own label value
 	peerCount          atomic.Int64 // attempts to add to peers
 }
 
@@ -118,9 +120,10 @@ type peerSeries struct {
 var _ quorum.Observer = (*Metrics)(nil)
 
 // New returns a registry that includes the metrics of the Go runtime and of the process. nodeMetrics
-// defines what the node sends at each scrape; see SetScrapeSources.
-func New(nodeMetrics ...Definition) *Metrics {
+// defines what the node sends at each scrape; see SetScrapeSources. names may be nil.
+func New(names *nodename.Directory, nodeMetrics ...Definition) *Metrics {
 	m := &Metrics{
+		names:       names,
 		registry:    prometheus.NewRegistry(),
 		definitions: map[string]Definition{},
 		events:      map[quorum.Event]prometheus.Counter{},
@@ -268,17 +271,19 @@ func (m *Metrics) ClockSkew(peer ring.NodeID, ahead time.Duration) {
 	m.clockSkew.WithLabelValues(m.seriesOf(peer).label).Set(ahead.Seconds())
 }
 
-// seriesOf returns the series of a node, and creates them on first use.
+// seriesOf returns the series of a node, and creates them on first use. A replacement continues the
+// series of the node whose name it has.
 func (m *Metrics) seriesOf(id ring.NodeID) *peerSeries {
-	if series, known := m.peers.Load(id); known {
+	name := m.names.Name(id)
+	if series, known := m.peers.Load(name); known {
 		return series.(*peerSeries)
 	}
 	count := m.peerCount.Add(1)
 	if count > maxPeers {
 		return m.lookUpSeries("other")
 	}
-	series := m.lookUpSeries(string(id))
-	m.peers.Store(id, series)
+	series := m.lookUpSeries(name)
+	m.peers.Store(name, series)
 	return series
 }
 

@@ -13,7 +13,7 @@ import (
 
 // The number of peers with their own label value is bounded, even under concurrent calls.
 func TestPeersAreBounded(t *testing.T) {
-	m := New()
+	m := New(nil)
 	var group sync.WaitGroup
 	for g := range 4 {
 		group.Go(func() {

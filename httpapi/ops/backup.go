@@ -9,6 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -34,7 +35,8 @@ func decodeBackupTime(encoded []byte) *time.Time {
 
 // RecordBackupInput is the input of Service.RecordBackup.
 type RecordBackupInput struct {
-	ended *time.Time // in UTC and whole seconds; nil only queries the last backup
+	ended   *time.Time // in UTC and whole seconds; nil only queries the last backup
+	isAdmin bool
 }
 
 func (in *RecordBackupInput) readRequest(c *call.Call) error {
@@ -54,12 +56,17 @@ func (in *RecordBackupInput) readRequest(c *call.Call) error {
 		ended = c.Start.UTC().Truncate(time.Second)
 	}
 	in.ended = &ended
+	in.isAdmin = c.IsAdmin()
 	return c.Hooks.RequireAudit()
 }
 
 // RecordBackup records when a backup finished, unless a later one is recorded. It returns the latest
 // backup.
 func (s *Service) RecordBackup(ctx context.Context, in RecordBackupInput) (api.LastBackup, error) {
+	// The node cannot check the report, which must not let a reader silence the alert about the schedule.
+	if in.ended != nil && !in.isAdmin && s.config.Node.Jobs().Interval() > 0 {
+		return api.LastBackup{}, problem.Reject(problem.PermissionDenied, "this cluster has scheduled backups, so only an admin can record another one")
+	}
 	latest := LastBackupTime(s.config.Node.Layout())
 	if in.ended != nil {
 		err := s.config.Ring.ChangePart(ctx, ring.LastBackup, func(current []byte) ([]byte, error) {
@@ -76,10 +83,25 @@ func (s *Service) RecordBackup(ctx context.Context, in RecordBackupInput) (api.L
 		}
 	}
 	return api.LastBackup{
-		Cluster:          s.config.Node.Layout().ClusterIDHash(),
 		Ended:            latest,
 		UsesTransactions: s.config.Node.UsesTransactions(),
 	}, nil
+}
+
+// Lineage distinguishes the cluster from its clones; see lineage.Service.
+type Lineage interface {
+	Current() (*api.Lineage, error)
+	Advance(ctx context.Context) (*api.Lineage, error)
+}
+
+// Lineage returns the lineage of the cluster, as this node knows it.
+func (s *Service) Lineage(context.Context, NoInput) (*api.Lineage, error) {
+	return s.config.Node.Lineage().Current()
+}
+
+// AdvanceLineage adds a mark to the lineage.
+func (s *Service) AdvanceLineage(ctx context.Context, _ AuditedInput) (*api.Lineage, error) {
+	return s.config.Node.Lineage().Advance(ctx)
 }
 
 // backupSecretSize is in bytes.
@@ -88,10 +110,11 @@ const backupSecretSize = 32
 // errSecretExists aborts a proposal that would replace the backup secret.
 var errSecretExists = errors.New("the backup secret exists already")
 
-// BackupSecretInput is the input of Service.BackupSecret, which has no options.
-type BackupSecretInput struct{}
+// AuditedInput is the input of endpoints that have no options, and that must appear in the audit log. That
+// also limits how often a user who is not an admin can call them.
+type AuditedInput struct{}
 
-func (*BackupSecretInput) readRequest(c *call.Call) error {
+func (*AuditedInput) readRequest(c *call.Call) error {
 	if err := c.RequireNoBody(); err != nil {
 		return err
 	}
@@ -100,7 +123,7 @@ func (*BackupSecretInput) readRequest(c *call.Call) error {
 
 // BackupSecret returns the secret that protects the metadata of encrypted backups. Only the first request
 // needs a majority of the members, to create it.
-func (s *Service) BackupSecret(ctx context.Context, _ BackupSecretInput) (api.BackupSecret, error) {
+func (s *Service) BackupSecret(ctx context.Context, _ AuditedInput) (api.BackupSecret, error) {
 	secret := s.config.Node.Layout().Part(ring.BackupSecret)
 	if secret != nil {
 		return api.BackupSecret{Secret: hex.EncodeToString(secret)}, nil

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -13,34 +14,35 @@ import (
 
 // ClusterStatus returns the members and regions of the cluster, as this node sees them.
 func (s *Service) ClusterStatus(context.Context, NoInput) (api.Cluster, error) {
-	return s.clusterStatus(), nil
-}
-
-func (s *Service) clusterStatus() api.Cluster {
 	cluster := s.config.Node.Cluster()
 	cluster.LastBackup = LastBackupTime(s.config.Node.Layout())
-	cluster.BackupMessage = s.config.Node.Jobs().Status().Problem
-	if s.config.Node.WritePauses().IsPaused() {
-		cluster.BackupMessage = "Writes are paused for a consistent backup."
-	}
-	return cluster
+	return cluster, nil
 }
 
 // HealthSummary returns the health summary with which "rondo status" begins.
 func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.ClusterHealth, error) {
 	node := s.config.Node
-	cluster := s.clusterStatus()
-	if node.Layout() == nil {
-		summary := health.Evaluate(&cluster, &api.Ring{}, nil)
+	var (
+		ringStatus api.Ring
+		lastSecond api.History
+		queries    sync.WaitGroup // each may wait a second for a node that has just failed
+	)
+	if node.Layout() != nil {
+		queries.Go(func() { ringStatus = s.ringStatus(ctx, request.DefaultBucket.N) })
+		queries.Go(func() { lastSecond = s.config.History.History(ctx, "", false, time.Second) })
+	}
+	warnings := node.Warnings(ctx)
+	queries.Wait()
+
+	cluster := node.Cluster()
+	summary := health.Evaluate(&cluster, &ringStatus, lastSecond.Nodes)
+	summary.Warnings = warnings
+	if summary.Status == health.Unformed {
 		if ready, reason := node.Ready(); !ready {
 			summary.Message = "Not ready: " + reason
 		}
-		return summary, nil
 	}
-
-	ringStatus := s.ringStatus(ctx, request.DefaultBucket.N)
-	lastSecond := s.config.History.History(ctx, "", false, time.Second)
-	return health.Evaluate(&cluster, &ringStatus, lastSecond.Nodes), nil
+	return summary, nil
 }
 
 // ReadOnlyStatus reports whether the cluster is read-only, and why.

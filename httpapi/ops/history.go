@@ -106,8 +106,8 @@ func (NoHistory) History(context.Context, string, bool, time.Duration) api.Histo
 
 // Events returns no events.
 func (NoHistory) Events(context.Context, time.Duration, int) api.Events {
-	return api.Events{Events: []api.Event{}}
+	return api.Events{Events: []api.Event{}, Incidents: []api.Incident{}}
 }
 
 // RecordAction does nothing.
-func (NoHistory) RecordAction(string, string, string) {}
+func (NoHistory) RecordAction(time.Time, string, string, string) {}

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"time"
@@ -23,10 +24,13 @@ type Jobs interface {
 	Backups(ctx context.Context) (api.Backups, error)
 	StartBackup(ctx context.Context, caller jobs.Caller, options api.BackupRequest) (api.Job, error)
 	StartRestore(ctx context.Context, caller jobs.Caller, id string, options api.RestoreRequest) (api.Job, error)
+	StartDeletion(ctx context.Context, caller jobs.Caller, id string, force bool) (api.Job, error)
+	KeepBackup(ctx context.Context, id string, until time.Time, force bool) error
 	Jobs(ctx context.Context) ([]api.Job, error)
 	Await(ctx context.Context, id string, wait time.Duration) (api.Job, error)
 	Cancel(ctx context.Context, id string) (api.Job, error)
 	Status() jobs.Status
+	Interval() time.Duration
 }
 
 // ListBackups responds with the backups in the node's backup location.
@@ -78,10 +82,20 @@ func ParseStartJobQuery(c *call.Call) JobQuery {
 
 // StartBackup starts a backup job.
 func (s *Service) StartBackup(c *call.Call, query JobQuery) error {
-	const usage = `send no body, or options such as {"consistent":true}; the location comes from --backup-to`
+	const usage = `send no body, or options such as {"consistent":true}; the location comes from --backup-to (RONDO_BACKUP_TO)`
 	var options api.BackupRequest
 	if err := readOptionalJSON(c, &options, usage); err != nil {
 		return err
+	}
+	if _, err := options.PauseLimit(); err != nil {
+		return problem.Invalid("max_pause: %v", err)
+	}
+	if options.KeepUntil != "" {
+		until, err := api.ParseKeepUntil(options.KeepUntil, c.Start)
+		if err != nil {
+			return problem.Invalid("keep_until: %v", err)
+		}
+		options.KeepUntil = until.Format(time.RFC3339)
 	}
 	return s.startJob(c, query, func(ctx context.Context, caller jobs.Caller) (api.Job, error) {
 		return s.config.Node.Jobs().StartBackup(ctx, caller, options)
@@ -110,6 +124,68 @@ func (s *Service) StartRestore(c *call.Call, query JobQuery) error {
 	return s.startJob(c, query, func(ctx context.Context, caller jobs.Caller) (api.Job, error) {
 		return s.config.Node.Jobs().StartRestore(ctx, caller, IDFromPath(c.Request), options)
 	})
+}
+
+// DeleteBackupQuery holds the parameters of Service.DeleteBackup.
+type DeleteBackupQuery struct {
+	job   JobQuery
+	force bool // also in the location of another cluster
+}
+
+// ParseDeleteBackupQuery parses the parameters of Service.DeleteBackup.
+func ParseDeleteBackupQuery(c *call.Call) DeleteBackupQuery {
+	return DeleteBackupQuery{job: ParseStartJobQuery(c), force: c.Query.Bool("force")}
+}
+
+// DeleteBackup starts a job that deletes a backup.
+func (s *Service) DeleteBackup(c *call.Call, query DeleteBackupQuery) error {
+	c.LogDetails.Forced = query.force
+	if err := c.RequireNoBody(); err != nil {
+		return err
+	}
+	return s.startJob(c, query.job, func(ctx context.Context, caller jobs.Caller) (api.Job, error) {
+		return s.config.Node.Jobs().StartDeletion(ctx, caller, IDFromPath(c.Request), query.force)
+	})
+}
+
+// KeepBackupInput is the input of Service.KeepBackup.
+type KeepBackupInput struct {
+	id    string
+	until time.Time // zero ends the protection
+	force bool      // also in the location of another cluster
+}
+
+func (in *KeepBackupInput) parseQuery(query *call.Query) { in.force = query.Bool("force") }
+
+func (in *KeepBackupInput) readRequest(c *call.Call) error {
+	const usage = `send {"keep_until":"2027-12-31"}, or {"keep_until":null} to release the backup`
+	c.LogDetails.Forced = in.force
+	in.id = IDFromPath(c.Request)
+	if err := c.ReadBody(call.MaxDocument); err != nil {
+		return err
+	}
+	patch, err := call.DecodeMergePatch[api.BackupChange](c.Body, usage)
+	if err != nil {
+		return err
+	}
+	var change api.BackupChange
+	if len(patch) == 0 || json.Unmarshal(c.Body, &change) != nil {
+		return problem.Invalid(usage)
+	}
+	if change.KeepUntil == nil {
+		return nil
+	}
+	in.until, err = api.ParseKeepUntil(*change.KeepUntil, c.Start)
+	if err != nil {
+		return problem.Invalid("keep_until: %v", err)
+	}
+	return nil
+}
+
+// KeepBackup sets the date until which a backup can be neither pruned nor deleted.
+func (s *Service) KeepBackup(ctx context.Context, in KeepBackupInput) (api.KeptBackup, error) {
+	err := s.config.Node.Jobs().KeepBackup(ctx, in.id, in.until, in.force)
+	return api.KeptBackup{ID: in.id, KeepUntil: in.until}, err
 }
 
 // readOptionalJSON is like Call.ReadJSON, but leaves target as it is if the body is empty.
@@ -175,7 +251,7 @@ func (s *Service) awaitJob(c *call.Call, id string, wait time.Duration) (api.Job
 	defer cancel()
 	job, err := s.config.Node.Jobs().Await(ctx, id, wait)
 	if !c.IsAdmin() {
-		hideKeyNames(&job)
+		hideAdminFields(&job)
 	}
 	return job, err
 }
@@ -206,15 +282,16 @@ func (s *Service) ListJobs(c *call.Call) error {
 	}
 	if !c.IsAdmin() {
 		for i := range recent {
-			hideKeyNames(&recent[i])
+			hideAdminFields(&recent[i])
 		}
 	}
 	return c.Response.SendJSON(http.StatusOK, api.Jobs{Jobs: recent})
 }
 
-// hideKeyNames removes what a user who may only observe the cluster must not see.
-func hideKeyNames(job *api.Job) {
+// hideAdminFields removes what a user who may only observe the cluster must not see.
+func hideAdminFields(job *api.Job) {
 	job.Failures = nil
+	job.CreatedUsers = nil
 	if job.RestoreRequest.Prefix != "" {
 		job.RestoreRequest.Prefix = "(hidden)"
 	}

@@ -38,8 +38,10 @@ func (s *Service) Ring(ctx context.Context, in RingInput) (api.Ring, error) {
 
 // ringStatus describes the ring for a replication factor. The node must have a ring.
 func (s *Service) ringStatus(ctx context.Context, replicas int) api.Ring {
-	progress := s.config.Ring.Progress(ctx)
+	progressResult := make(chan *api.RingProgress, 1)
+	go func() { progressResult <- s.config.Ring.Progress(ctx) }()
 	recovering := s.config.Ring.RecoveringOwners(ctx)
+	progress := <-progressResult
 	layout := s.config.Node.Layout() // read last, so that it is at least as new as the progress
 
 	partitions := make([]api.Partition, layout.Partitions())

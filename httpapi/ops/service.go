@@ -20,6 +20,9 @@ type Node interface {
 	// Cluster returns the response to GET /v1/cluster.
 	Cluster() api.Cluster
 
+	// Warnings asks all nodes for the warnings of GET /v1/cluster/health. The result is never nil.
+	Warnings(ctx context.Context) []api.Warning
+
 	// Status returns the response to GET /v1/node.
 	Status() api.Node
 
@@ -30,7 +33,8 @@ type Node interface {
 	// node has it. Errors are of type *request.Error.
 	AcceptLoss(loss string) error
 
-	// Jobs and WritePauses return the services behind the routes for backups.
+	// Jobs, Lineage and WritePauses return the services behind the routes for backups.
+	Lineage() Lineage
 	Jobs() Jobs
 	WritePauses() WritePauses
 
@@ -101,7 +105,7 @@ type History interface {
 	Events(ctx context.Context, span time.Duration, limit int) api.Events
 
 	// RecordAction records an operator's action, such as "changed the settings of bucket", "carts".
-	RecordAction(user, action, target string)
+	RecordAction(at time.Time, user, action, target string)
 }
 
 // Config holds the dependencies of a Service. All fields are required.

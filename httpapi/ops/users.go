@@ -293,7 +293,7 @@ func formatUser(user *auth.User) api.User {
 
 func userNotFound(name string) error {
 	if name == auth.AdminName {
-		return problem.Reject(api.CodeUserNotFound, "admin is built in and cannot be shown or changed: its password comes from the cluster secret. To log in as an admin, use --admin-password-file, or create a user with: rondo user add NAME --admin")
+		return problem.Reject(api.CodeUserNotFound, `admin is built in and cannot be shown or changed: its password comes from the cluster secret. To log in as an admin, use --admin-password-file (RONDO_ADMIN_PASSWORD_FILE), or create a user with POST /v1/users/NAME {"grants":["admin"]} (rondo user add NAME --admin)`)
 	}
 	return problem.Reject(api.CodeUserNotFound, "there is no user %s", problem.QuoteInput(name))
 }

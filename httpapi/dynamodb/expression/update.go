@@ -189,11 +189,7 @@ func (r *Result) rewrite(tree *pathTree, value item.Value) (item.Value, error) {
 	case !tree.selectsElements() && value.Type == item.Map:
 		return r.rewriteMap(tree, value)
 	}
-
-	for !tree.isLeaf {
-		tree = tree.children[0]
-	}
-	return item.Value{}, item.Errorf("The document path provided in the update expression is invalid for update: first create the map or list that %s leads through", r.update.actions[tree.number].path)
+	return item.Value{}, item.Errorf(item.MessageInvalidPath)
 }
 
 // rewriteMap merges the fields of a map with the children of a tree. Both are sorted by name.

@@ -172,7 +172,10 @@ function loginForm() {
   return h('form', { key: 'login', class: 'card login', onsubmit: logIn },
     h('h1', {}, 'Log in to Rondo'),
     h('p', { class: 'soft' },
-      'Log in as a user of this cluster. The password stays in this tab. To create a user, run ',
+      'Log in as a user of this cluster. The password stays in this tab. ',
+      'The first password of admin is in the file that the nodes have as ',
+      h('code', {}, 'RONDO_ADMIN_PASSWORD_FILE'),
+      '. Without that file, create a user with ',
       h('code', {}, 'rondo user add NAME --admin --secret-file FILE'),
     ),
     loginName() && h('p', { class: 'bad', role: 'alert' }, sentence(state.problem?.message)),
@@ -201,22 +204,24 @@ function problemBar(problem) {
   )
 }
 
+function isOwnAddress(address) {
+  return address === location.host || address === location.host.replace(/^localhost:/, '127.0.0.1:')
+}
+
 /** Links to this view on some other nodes, first those that were alive at the last response. */
 function otherNodeLinks() {
   const maxLinks = 5
   const members = state.cluster?.members ?? []
-  const others = members.filter(({ http }) => http && http !== location.host)
+  // Behind a load balancer or a published port, the browser may not reach advertised addresses.
+  if (!members.some(({ http }) => isOwnAddress(http))) return null
+  const others = members.filter(({ http }) => http && !isOwnAddress(http))
   others.sort((a, b) => Number(b.health === 'alive') - Number(a.health === 'alive'))
-  if (members.length < 2 || others.length === 0) return null
+  if (others.length === 0) return null
   const link = ({ name, http }, index) => [
     index > 0 && ', ',
     h('a', { href: `${location.protocol}//${http}/${location.hash}` }, `${name} (${http})`),
   ]
-  return [
-    ' Every node serves this console: ',
-    others.slice(0, maxLinks).map(link),
-    '. From outside their network, use the addresses that you have published.',
-  ]
+  return [' Every node serves this console: ', others.slice(0, maxLinks).map(link), '.']
 }
 
 /** The command that shows the same information in a terminal. */

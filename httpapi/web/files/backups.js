@@ -1,10 +1,11 @@
-// The Backups page: the backups in the nodes' --backup-to, and the jobs that make and restore them.
-// Users who may only observe see the same without the controls.
+// The Backups page: the backups in the nodes' --backup-to, and the jobs that make, restore and
+// delete them. Users who may only observe see the same without the controls.
 
 import { get, nodeTime, send } from './api.js'
 import { confirmed } from './confirm.js'
 import { h, redraw } from './dom.js'
 import { age, bytes, count, dateTime, duration, sentence } from './format.js'
+import { isAboutBackups } from './health.js'
 import {
   button,
   checkbox,
@@ -34,6 +35,7 @@ function createView() {
     listedAfterJob: null, // the ID of the last job that had ended by then
     backupInputs: { consistent: false, force: false },
     restore: null, // { backup, inputs } while the form is open
+    retention: null, // the same, for the form that keeps or deletes a backup
   }
 }
 
@@ -50,7 +52,7 @@ export function page() {
       ),
     h('div', { class: 'stack' },
       latest && h('section', { class: 'card' }, jobSummary(latest, cancelButton(view, latest))),
-      view.restore ? restoreForm(view) : locationCards(view),
+      mainCards(view),
       earlier.length > 0 &&
         h('details', { class: 'card' },
           h('summary', {}, 'Earlier jobs'),
@@ -58,6 +60,12 @@ export function page() {
         ),
     ),
   ]
+}
+
+function mainCards(view) {
+  if (view.restore) return restoreForm(view)
+  if (view.retention) return retentionForm(view)
+  return locationCards(view)
 }
 
 async function load(view) {
@@ -92,12 +100,12 @@ function overdueSeconds(intervalSeconds = 86_400) {
 
 function statusHeadline({ listing }) {
   const ended = state.cluster.last_backup
-  const problem = state.health?.backup_message
+  const problem = state.health?.warnings.filter(isAboutBackups).map((w) => w.message).join(' ')
   const warn = (word) => h('span', { class: 'warn' }, word)
   if (!ended) {
     return headline(
       [warn('No backup:'), ' none has been recorded for this cluster.'],
-      problem ?? 'Replication is not a backup: an accidental delete reaches every replica.',
+      problem || 'Replication is not a backup: an accidental delete reaches every replica.',
     )
   }
 
@@ -107,7 +115,7 @@ function statusHeadline({ listing }) {
   else if (problem) word = warn('Attention:')
   return headline(
     [word, ` the last backup is ${age(seconds)} old.`],
-    problem ?? `It finished on ${dateTime(ended)}.`,
+    problem || `It finished on ${dateTime(ended)}.`,
   )
 }
 
@@ -142,16 +150,23 @@ function setupCard() {
   )
 }
 
-function locationCard({ location, interval_s: interval, keep, warnings = [] }) {
+function locationCard({ location, interval_s: interval, time, keep, warnings = [] }) {
   return h('section', { class: 'card' },
     h('h2', {}, 'Settings'),
     factList([
       ['Location', location],
-      ['Schedule', interval ? `every ${duration(interval)}` : 'none; see --backup-interval'],
-      ['Retention', keep || 'all backups'],
+      ['Schedule', scheduleText(interval, time)],
+      ['Retention', keep ? `${keep}, and all of the last 48 hours` : 'all backups'],
     ]),
     warnings.map((text) => h('p', { class: 'warn message' }, sentence(text))),
   )
+}
+
+function scheduleText(intervalSeconds, time) {
+  if (!intervalSeconds) return 'none; see RONDO_BACKUP_INTERVAL'
+  const every = `every ${duration(intervalSeconds)}`
+  if (!time) return every
+  return `${every}, ${intervalSeconds < 86_400 ? 'counted from' : 'at'} ${time} UTC`
 }
 
 function backupForm(view) {
@@ -159,8 +174,8 @@ function backupForm(view) {
     view,
     { class: 'card', onsubmit: () => startBackup(view) },
     h('h2', {}, 'New backup'),
-    checkbox(view.backupInputs, 'consistent', 'Pause all writes, for a consistent snapshot'),
-    checkbox(view.backupInputs, 'force', 'Force it, even if a restore is missing or incomplete'),
+    checkbox(view.backupInputs, 'consistent', 'Pause writes to linearizable buckets, for whole transactions'),
+    checkbox(view.backupInputs, 'force', 'Force it: take the location over, and accept missing data'),
     h('p', { class: 'actions' },
       h('button', { class: 'main', disabled: view.jobs.some(isActive) }, 'Back up now'),
     ),
@@ -171,11 +186,18 @@ function startBackup(view) {
   return runChange(view, async () => {
     const { consistent, force } = view.backupInputs
     const risks = []
-    if (consistent) risks.push('Clients cannot write until all keys have been read.')
-    if (force) risks.push('It becomes the latest backup, even if it lacks data that older ones have.')
+    if (consistent) risks.push('Clients cannot write to linearizable buckets for up to 30 seconds.')
+    if (force) {
+      risks.push(
+        'If the location belongs to another cluster, that cluster can no longer back up there.',
+        'This becomes the latest backup, even if a restore is missing or incomplete.',
+        'If backups were lost, their remaining files may be removed.',
+      )
+    }
     const question = { question: 'Start this backup?', detail: risks.join(' '), action: 'Back up' }
     if (risks.length > 0 && !(await confirmed(question))) return
     showJob(view, await send('POST', '/v1/backups', { consistent, force }))
+    view.backupInputs.force = false
   })
 }
 
@@ -190,23 +212,41 @@ const columns = [
   { title: 'Keys', class: 'number' },
   { title: 'Buckets', class: 'number wide' },
   { title: 'Stored', class: 'number wide' },
-  { title: 'Restore', isHidden: true },
+  { title: 'Actions', isHidden: true },
 ]
 
 function backupTable(view) {
-  const { backups } = view.listing
+  const unusable = (view.listing.unusable ?? []).map((id) => ({ id, ended: id, isUnusable: true }))
+  const backups = [...view.listing.backups, ...unusable]
+  backups.sort((a, b) => Date.parse(b.ended) - Date.parse(a.ended))
   if (backups.length === 0) return h('p', { class: 'card soft empty' }, 'No backups yet.')
   const row = (backup) =>
     h('tr', { key: backup.id },
       h('td', { class: 'long fill-width' }, h('b', {}, dateTime(backup.ended)), notes(backup)),
-      h('td', { class: 'number' }, count(backup.keys)),
-      h('td', { class: 'number wide' }, count(backup.buckets.length)),
-      h('td', { class: 'number wide' }, bytes(backup.stored_bytes)),
-      h('td', {}, isAdmin() && button('Restore …', () => openRestoreForm(view, backup))),
+      h('td', { class: 'number' }, !backup.isUnusable && count(backup.keys)),
+      h('td', { class: 'number wide' }, !backup.isUnusable && count(backup.buckets.length)),
+      h('td', { class: 'number wide' }, !backup.isUnusable && bytes(backup.stored_bytes)),
+      h('td', {}, isAdmin() && rowActions(view, backup)),
     )
   return h('section', { class: 'card table' },
-    table('Backups, newest first', columns, backups.toReversed().map(row)),
+    table('Backups, newest first', columns, backups.map(row)),
   )
+}
+
+function rowActions(view, backup) {
+  return h('div', { class: 'row-actions' },
+    !backup.isUnusable && button('Restore …', () => openRestoreForm(view, backup)),
+    button('Keep or delete …', () => openRetentionForm(view, backup)),
+  )
+}
+
+function isKept(backup) {
+  return Date.parse(backup.keep_until) > nodeTime()
+}
+
+/** The last day of a backup's protection in UTC, or ''. */
+function keptUntilDay(backup) {
+  return isKept(backup) ? backup.keep_until.split('T')[0] : ''
 }
 
 function notes(backup) {
@@ -214,16 +254,98 @@ function notes(backup) {
     backup.consistent && 'Consistent',
     backup.encrypted && 'Encrypted',
     backup.users && 'With users',
+    ...(backup.excluded_buckets ?? []).map((name) => `Excludes ${name}`),
     backup.other_cluster && 'From another cluster',
+    isKept(backup) && `Kept until ${keptUntilDay(backup)}`,
   ]
   return [
-    h('span', { class: 'tags' }, tags.map((tag) => tag && h('span', { class: 'tag' }, tag))),
+    h('span', { class: 'tags' },
+      (backup.damaged || backup.isUnusable) && h('span', { class: 'tag' }, h('b', { class: 'bad' }, 'Damaged')),
+      tags.map((tag) => tag && h('span', { class: 'tag' }, tag)),
+    ),
     backup.warnings?.map((text) => h('div', { class: 'warn' }, sentence(text))),
   ]
 }
 
+function openRetentionForm(view, backup) {
+  view.retention = { backup, inputs: { until: keptUntilDay(backup), force: false } }
+  scrollTo(0, 0)
+}
+
+function retentionForm(view) {
+  const { backup, inputs } = view.retention
+  const canDelete = !isKept(backup) && !view.jobs.some(isActive)
+  const hint = 'Until the end of this day in UTC, the backup can be neither pruned nor deleted.'
+  function close() {
+    view.retention = null
+  }
+  return form(
+    view,
+    { class: 'card', onsubmit: () => runChange(view, () => sendKeepUntil(view, inputs.until)) },
+    h('h2', {}, `Keep or delete the backup of ${dateTime(backup.ended)}`),
+    notes(backup),
+    h('div', { class: 'fields' },
+      field('Keep until', textInput(inputs, 'until', { type: 'date', required: true }), hint),
+    ),
+    checkbox(inputs, 'force', 'Force it, even if the location belongs to another cluster'),
+    h('p', { class: 'actions' },
+      h('button', { class: 'main' }, 'Keep'),
+      // The listing does not say whether an unusable backup is kept.
+      (isKept(backup) || backup.isUnusable) && button('Release', () => releaseBackup(view)),
+      button('Delete', () => deleteBackup(view), { class: 'danger', disabled: !canDelete }),
+      button('Close', close),
+    ),
+  )
+}
+
+function retentionPath({ backup, inputs }) {
+  return `/v1/backups/${backup.id}${inputs.force ? '?force=true' : ''}`
+}
+
+/** day is null to release the backup. */
+async function sendKeepUntil(view, day) {
+  await send('PATCH', retentionPath(view.retention), { keep_until: day })
+  await loadListing(view)
+  const text = day ? `The backup is kept until ${day}.` : 'The backup was released.'
+  view.message = { tone: 'good', text }
+  view.retention = null
+}
+
+function releaseBackup(view) {
+  return runChange(view, async () => {
+    const question = {
+      question: 'Release this backup?',
+      detail: 'The retention rules apply again, so the next backup may remove it.',
+      action: 'Release',
+    }
+    if (await confirmed(question)) await sendKeepUntil(view, null)
+  })
+}
+
+function deleteBackup(view) {
+  return runChange(view, async () => {
+    const { backup } = view.retention
+    const hasOthers = view.listing.backups.some(
+      (other) => other.id !== backup.id && !other.damaged && !other.other_cluster,
+    )
+    const others = hasOthers
+      ? 'The other backups are not affected.'
+      : 'This cluster has no other intact backup in this location.'
+    const question = {
+      question: `Delete the backup of ${dateTime(backup.ended)}?`,
+      detail: `This cannot be undone. ${others}`,
+      action: 'Delete',
+      mustType: 'delete',
+    }
+    if (!(await confirmed(question))) return
+    showJob(view, await send('DELETE', retentionPath(view.retention)))
+    view.retention = null
+  })
+}
+
 function openRestoreForm(view, backup) {
-  const inputs = { bucket: '', as: '', prefix: '', overwrite: false, users: false }
+  const options = { overwrite: false, noExpiry: false, users: false, trusted: false }
+  const inputs = { bucket: '', as: '', prefix: '', ...options }
   view.restore = { backup, inputs }
   scrollTo(0, 0)
 }
@@ -248,7 +370,10 @@ function restoreForm(view) {
       ],
     ),
     checkbox(inputs, 'overwrite', 'Overwrite keys that now have a different value'),
+    checkbox(inputs, 'noExpiry', 'Restore without expiry times, including expired keys'),
     backup.users && checkbox(inputs, 'users', 'Create the users that the cluster lacks'),
+    !backup.encrypted &&
+      checkbox(inputs, 'trusted', 'Trust this unencrypted backup, even if the nodes encrypt theirs'),
     h('p', { class: 'actions' },
       h('button', { class: 'main', disabled }, 'Restore'),
       button('Dry run', () => startDryRun(view), { disabled }),
@@ -259,9 +384,9 @@ function restoreForm(view) {
 
 /** The request for the form. Inputs that are hidden or empty are not sent. */
 function restoreRequest({ inputs }) {
-  const { bucket, as, prefix, overwrite, users } = inputs
-  if (!bucket) return { overwrite, users }
-  return { bucket, as: as || undefined, prefix: prefix || undefined, overwrite, users }
+  const { bucket, as, prefix, overwrite, noExpiry, users, trusted } = inputs
+  const scope = bucket ? { bucket, as: as || undefined, prefix: prefix || undefined } : {}
+  return { ...scope, overwrite, no_expiry: noExpiry, users, allow_unencrypted: trusted }
 }
 
 async function sendRestore(view, request) {
@@ -296,11 +421,16 @@ function cancelButton(view, job) {
   return button('Cancel the job', () => cancelJob(view, job), { disabled: view.isBusy })
 }
 
+function effectOfCancelling(job) {
+  if (job.kind === 'deletion') return 'The backup may already be gone. The others are not affected.'
+  return changesData(job)
+    ? 'The keys that it has restored so far remain. Repeat the restore to complete it.'
+    : 'The data and the existing backups are not affected.'
+}
+
 function cancelJob(view, job) {
   return runChange(view, async () => {
-    const detail = changesData(job)
-      ? 'The keys that it has restored so far remain. Repeat the restore to complete it.'
-      : 'The data and the existing backups are not affected.'
+    const detail = effectOfCancelling(job)
     const question = { question: `Cancel this ${job.kind}?`, detail, action: 'Cancel the job' }
     if (await confirmed(question)) showJob(view, await send('DELETE', `/v1/jobs/${job.id}`))
   })

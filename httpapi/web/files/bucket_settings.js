@@ -35,7 +35,7 @@ import { viewState } from './router.js'
 import { isAdmin, mayManage } from './session.js'
 import { loading, titleBar } from './widgets.js'
 
-const knownSettings = [...Object.keys(defaultSettings), 'consistency', 'group', 'index']
+const knownSettings = [...Object.keys(defaultSettings), 'consistency', 'group', 'index', 'backup']
 
 const typeDescriptions = {
   siblings: 'Keeps all concurrent writes, for the application to merge.',
@@ -73,6 +73,7 @@ function inputsFor(settings) {
     w: String(settings.w),
     dw: String(settings.dw),
     sloppy: String(settings.sloppy),
+    backup: String(settings.backup ?? true),
     ttl: settings.ttl === '0s' ? '' : settings.ttl,
     index: (settings.index ?? []).join('\n'),
   }
@@ -97,7 +98,8 @@ function settingsForInput(name, text) {
     case 'n':
       return { n: Number(text) }
     case 'sloppy':
-      return { sloppy: text === 'true' }
+    case 'backup':
+      return { [name]: text === 'true' }
     case 'group':
       return { group: parseDelimiter(text) }
     case 'ttl':
@@ -178,7 +180,7 @@ function settingsForm(view, submit) {
   const { inputs, isNew } = view
   const isLocked = hasKeys(view)
   const lockText = isLocked
-    ? 'This bucket has keys, so n, the group delimiter, and whether it is merged or linearizable cannot change. To change them, create a new bucket and run rondo copy.'
+    ? 'This bucket has keys, so n, the group delimiter, and whether it is merged or linearizable cannot change. To change them, create a new bucket, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy).'
     : 'Once the bucket has contained a key, n, the group delimiter, and whether it is merged or linearizable cannot change.'
   const replicaCounts = ['1', '2', '3', '4', '5', '6', '7'].map((n) => [n, n])
 
@@ -202,7 +204,7 @@ function settingsForm(view, submit) {
       ),
       h('p', { class: 'note' }, lockText),
       levelFields(inputs),
-      h('h2', {}, 'Expiry and indexes'),
+      h('h2', {}, 'Expiry, indexes and backups'),
       h('div', { class: 'fields' },
         field(
           'Default TTL',
@@ -213,6 +215,11 @@ function settingsForm(view, submit) {
           'Indexes',
           textArea(inputs, 'index', { rows: 3 }),
           'One on each line, such as email or city,since.',
+        ),
+        field(
+          'Backups',
+          select(inputs, 'backup', [['true', 'include the keys'], ['false', 'exclude the keys']]),
+          'Exclude only data that you can rebuild.',
         ),
       ),
     ),
@@ -339,6 +346,9 @@ function consequences({ inputs, stored }) {
   }
   if (inputs.ttl && inputs.ttl !== original.ttl) {
     sentences.push(`Values that are written without a TTL from now on expire after ${inputs.ttl}.`)
+  }
+  if (inputs.backup === 'false' && original.backup === 'true') {
+    sentences.push('Later backups cannot restore its keys.')
   }
   const dropped = (stored.index ?? []).filter((index) =>
     !parseIndexes(inputs.index).includes(index),

@@ -9,6 +9,14 @@ const width = 1000
 const height = 100
 const topMargin = 6
 
+// The bands that mark periods, by CSS class.
+const bandLabels = {
+  outage: 'node down',
+  stopped: 'node stopped',
+  incomplete: 'incomplete: lacks nodes that have since restarted or gone',
+}
+const bandOfIncident = { node_down: 'outage', node_crashed: 'outage', node_stopped: 'stopped' }
+
 // Where the pointer is, as a fraction of the width, or null. All charts show the same moment.
 let pointerFraction = null
 
@@ -24,9 +32,11 @@ let pointerFraction = null
  *   scale     'linear', or 'log', on which zero means that there is no value
  *   least     the lowest top of a linear scale, or the bottom of a log scale (a power of ten)
  *   events    cluster events to mark, newest first
+ *   incidents periods to mark; see withPeriods in state.js
  */
 export function chart(options) {
-  const { title, points, lines, unit, from, to, scale = 'linear', least, events = [] } = options
+  const { title, points, lines, unit, from, to, scale = 'linear', least } = options
+  const { events = [], incidents = [] } = options
   const visible = points.filter((point) => point.t > from - 60_000 && point.t <= to)
   const highest = Math.max(0, ...lines.map((line) => maximum(visible, line)))
   const axis = scale === 'log' ? logAxis(highest, least) : linearAxis(highest, least)
@@ -39,6 +49,8 @@ export function chart(options) {
     x: (t) => round(((t - from) / (to - from)) * width),
     y: (value) => round(height - axis.fraction(value) * (height - topMargin)),
   }
+  const outages = clip(plot, outagePeriods(incidents))
+  const gaps = clip(plot, incompletePeriods(plot))
   const pointed = pointedAt(plot)
   const shown = pointed ?? visible.at(-1)
 
@@ -55,7 +67,7 @@ export function chart(options) {
       role: 'img',
       'aria-label': describe(title, visible, lines, unit),
     },
-    outages(events, from, to).map((outage) => outageBand(plot, outage)),
+    outages.map((outage) => outageBand(plot, outage)),
     gridLines(plot, axis.ticks),
     lines.map((line) => h('path', { class: `line ${line.kind}`, d: linePath(plot, line) })),
     pointed && h('path', { class: 'pointer', d: `M${plot.x(pointed.t)} 0V${height}` }),
@@ -66,10 +78,12 @@ export function chart(options) {
     h('ul', { class: 'legend' }, lines.map(legendEntry)),
     h('div', { class: 'plot', onpointermove: movePointer, onpointerleave: removePointer },
       picture,
+      gaps.map((gap) => incompleteBand(plot, gap)),
       valueLabels(plot, axis.ticks, unit),
       eventMarks(plot, events),
     ),
     timeLabels(plot),
+    bandLegend([...outages, ...gaps]),
   )
 }
 
@@ -159,26 +173,50 @@ function valueLabels(plot, ticks, unit) {
   })
 }
 
-/** The periods in which a node was down, clipped to the time range. */
-function outages(events, from, to) {
-  const periods = []
-  const returnTimes = new Map() // by node; events are newest first, so a return precedes its outage
-  for (const event of events) {
-    if (event.kind === 'node_up') returnTimes.set(event.node, event.t)
-    if (event.kind !== 'node_down' && event.kind !== 'node_stopped') continue
+function outagePeriods(incidents) {
+  const periods = incidents.map(({ kind, from, to }) => ({ band: bandOfIncident[kind], from, to }))
+  return periods.filter((period) => period.band)
+}
 
-    const end = returnTimes.get(event.node) ?? to
-    returnTimes.delete(event.node)
-    if (end > from && event.t < to) {
-      periods.push({ start: Math.max(event.t, from), end: Math.min(end, to) })
-    }
+/** The runs of points that lack the share of some nodes. */
+function incompletePeriods({ points, intervalMs }) {
+  const periods = []
+  for (const [index, point] of points.entries()) {
+    if (!point.incomplete) continue
+    if (points[index - 1]?.incomplete) periods.at(-1).to = point.t
+    else periods.push({ band: 'incomplete', from: point.t - intervalMs, to: point.t })
   }
   return periods
 }
 
-function outageBand(plot, { start, end }) {
-  const bandWidth = Math.max(1.5, plot.x(end) - plot.x(start))
-  return h('rect', { class: 'outage', x: plot.x(start), y: 0, width: bandWidth, height })
+/** The parts of periods that are within the time range. */
+function clip({ from, to }, periods) {
+  const visible = periods.filter((period) => period.to > from && period.from < to)
+  return visible.map((period) => ({
+    ...period,
+    from: Math.max(period.from, from),
+    to: Math.min(period.to, to),
+  }))
+}
+
+function outageBand(plot, { band, from, to }) {
+  const bandWidth = Math.max(3, plot.x(to) - plot.x(from))
+  return h('rect', { class: band, x: plot.x(from), y: 0, width: bandWidth, height })
+}
+
+/** Hatching on top of the lines. It is not in the SVG, which would distort it. */
+function incompleteBand(plot, { band, from, to }) {
+  const left = percent(plot.x(from), width)
+  const right = percent(width - plot.x(to), width)
+  return h('span', { class: band, style: { left, right } })
+}
+
+/** Explains the bands that the chart has. */
+function bandLegend(periods) {
+  const used = new Set(periods.map((period) => period.band))
+  const bands = Object.keys(bandLabels).filter((band) => used.has(band))
+  const entries = bands.map((band) => h('li', { class: band }, bandLabels[band]))
+  return entries.length > 0 && h('ul', { class: 'legend bands' }, entries)
 }
 
 function eventMarks(plot, events) {

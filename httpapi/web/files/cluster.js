@@ -4,10 +4,10 @@ import { nodeTime } from './api.js'
 import { chart } from './chart.js'
 import { h } from './dom.js'
 import { age, bytes, count, duration, hour, latency, list, plural } from './format.js'
-import { healthTitle, memberBadge } from './health.js'
+import { healthAdvice, healthTitle, isAboutBackups, memberBadge } from './health.js'
 import { highlightOnHover, isHighlighted, ringPicture } from './ring_picture.js'
 import { groupStartEvents } from './start_events.js'
-import { currentHealth, state, unreachableText } from './state.js'
+import { currentHealth, isDown, state, unreachableText } from './state.js'
 import { choiceButtons, headline, loading, nodeDot } from './widgets.js'
 
 const highLagSeconds = 60 // the threshold of the health summary
@@ -33,6 +33,7 @@ export function page() {
   }
   return [
     headline(healthTitle(), repairText(), backupText()),
+    warningsCard(),
     state.readOnlyReason && readOnlyCard(),
     h('div', { class: 'overview' }, h('section', { class: 'card' }, ringPicture()), charts()),
     nodeTable(),
@@ -44,8 +45,7 @@ export function page() {
 function repairText() {
   const health = state.health ?? {}
   const latest = state.seconds.at(-1) ?? {}
-  const messages = [health.conflict_message, health.removal_message, health.ring_message]
-  const sentences = messages.filter(Boolean)
+  const sentences = [...healthAdvice(), health.ring_message].filter(Boolean)
 
   if (latest.hints_pending) {
     const hints = plural(latest.hints_pending, 'hint')
@@ -73,11 +73,22 @@ function repairText() {
 }
 
 function backupText() {
-  const problem = state.health?.backup_message
-  if (problem) return [' ', h('a', { class: 'warn', href: '#/backups' }, problem)]
   const ended = state.cluster.last_backup
   if (!ended) return null
   return ` The last backup is ${age((nodeTime() - Date.parse(ended)) / 1000)} old.`
+}
+
+function warningsCard() {
+  const warnings = state.health?.warnings ?? []
+  if (warnings.length === 0) return null
+  return h('section', { class: 'card' },
+    h('h2', { class: 'warn' }, plural(warnings.length, 'warning')),
+    warnings.map((warning) =>
+      h('p', {},
+        isAboutBackups(warning) ? h('a', { href: '#/backups' }, warning.message) : warning.message,
+      ),
+    ),
+  )
 }
 
 function readOnlyCard() {
@@ -92,7 +103,7 @@ function charts() {
   const to = points.at(-1)?.t ?? nodeTime()
   const shortestRangeMs = resolution === 'minutes' ? 3_600_000 : 120_000
   const from = Math.min(points[0]?.t ?? to, to - shortestRangeMs)
-  const common = { points, from, to, events: state.events }
+  const common = { points, from, to, events: state.events, incidents: state.incidents }
 
   function chooseResolution(chosen) {
     resolution = chosen
@@ -123,7 +134,12 @@ const metricColumns = [
   { title: 'Data', class: 'number wide', cell: (metrics) => bytes(metrics.disk_bytes) },
   { title: 'Disk used', class: 'disk wide', cell: (metrics) => diskGauge(metrics.disk_used ?? 0) },
 ]
-const columns = [{ title: 'Node' }, { title: 'State' }, ...metricColumns]
+const columns = [
+  { title: 'Node' },
+  { title: 'State' },
+  ...metricColumns,
+  { title: 'Version', class: 'wide' },
+]
 
 function nodeTable() {
   const { members, regions } = state.cluster
@@ -152,7 +168,7 @@ function nodeTable() {
 }
 
 function nodeRow(member) {
-  const metrics = member.health !== 'dead' && state.nodes.get(member.name)?.now
+  const metrics = !isDown(member) && state.nodes.get(member.name)?.now
   const props = {
     key: member.id,
     class: isHighlighted(member.name) && 'picked',
@@ -167,6 +183,7 @@ function nodeRow(member) {
     metricColumns.map((column) =>
       h('td', { class: column.class }, metrics ? column.cell(metrics) : '–'),
     ),
+    h('td', { class: 'soft wide' }, member.version || '–'),
   )
 }
 
@@ -193,15 +210,17 @@ function regionRow(name) {
 
 /** A region's role, how many of its nodes are up, and its replication lag. */
 function regionStatus(name) {
-  const { regions } = state.cluster
+  const { members, regions } = state.cluster
   const region = regions.find((candidate) => candidate.name === name)
   if (!region) return h('span', { class: 'soft' }, 'not in the ring yet')
 
+  const owners = members.filter((m) => m.region === name && !['none', 'joining'].includes(m.state))
+  const upCount = owners.filter((member) => !isDown(member)).length
   const receivesWrites = regions.some((other) => other !== region && other.role === 'primary')
   return [
     h('span', { class: 'soft' }, region.role === 'primary' ? 'primary' : 'read replica'),
-    region.alive
-      ? h('span', { class: 'soft' }, `${region.alive} of ${region.members} up`)
+    upCount
+      ? h('span', { class: 'soft' }, `${upCount} of ${region.members} up`)
       : h('span', { class: 'bad' }, 'unreachable'),
     receivesWrites &&
       h('span', { class: region.lag_s > highLagSeconds ? 'warn' : 'soft' },

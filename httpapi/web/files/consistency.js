@@ -139,6 +139,7 @@ function choiceItem(choice, largest) {
         bar('Stale reads', percent(choice.stale_share), choice.stale_share / largest.staleShare, 'warn'),
       h('p', { class: choice.state !== 'measured' && 'soft' }, choice.summary),
       applies && h('p', { class: 'soft' }, choice.consequences.join(' ')),
+      choice.request && h('p', {}, h('code', {}, choice.request)),
       choice.command && h('p', {}, h('code', {}, choice.command), ' ', copyButton(choice.command)),
     ),
   )
@@ -159,7 +160,7 @@ function charts() {
   const to = points.at(-1)?.t ?? nodeTime()
   const shortestRangeMs = resolution === 'minutes' ? 3_600_000 : 120_000
   const from = Math.min(points[0]?.t ?? to, to - shortestRangeMs)
-  const common = { from, to, events: state.events }
+  const common = { from, to, events: state.events, incidents: state.incidents }
   const sampled = points.filter((point) => point.samples) // elsewhere the share is unknown
 
   function chooseResolution(chosen) {

@@ -4,10 +4,10 @@ import { get, nodeTime } from './api.js'
 import { chart } from './chart.js'
 import { requestLines, unreachableNodeNotes } from './cluster.js'
 import { h, redraw } from './dom.js'
-import { count, date, duration, list, plural, sentence, time } from './format.js'
+import { compareNames, count, date, duration, list, plural, sentence, time } from './format.js'
 import { healthTitle } from './health.js'
 import { groupStartEvents } from './start_events.js'
-import { currentHealth, maxEvents, state, withTimes } from './state.js'
+import { currentHealth, isOutage, maxEvents, state, withPeriods, withTimes } from './state.js'
 import { choiceButtons, headline, nodeDot } from './widgets.js'
 
 const hourMs = 3_600_000
@@ -19,28 +19,22 @@ const timeRanges = [
   ['All', Infinity],
 ]
 
-// For each kind of event that starts an incident, the kind that ends it.
-const resolvingKinds = {
-  node_down: 'node_up',
-  node_stopped: 'node_up',
-  disk_full: 'disk_has_room',
-  data_lost: 'data_restored',
-}
-
 let rangeMs = dayMs
 let showsOnlyProblems = false
 let olderEvents = null // more than state.js keeps, once the user has asked for them
+let olderIncidents = [] // those of olderEvents
 let olderEventsProblem = null
 
 export function page() {
   const known = knownEvents()
   const inRange = known.filter((event) => event.t >= nodeTime() - rangeMs)
+  const incidents = knownIncidents().filter((incident) => incident.to >= nodeTime() - rangeMs)
   const shown = inRange.filter((event) => !showsOnlyProblems || event.severity !== 'info')
   const mayHaveOlder = !olderEvents && state.events.length >= maxEvents
   return [
-    headline(summary(known, inRange), impactText(inRange)),
+    headline(summary(inRange, incidents), impactText(inRange, incidents)),
     filters(),
-    state.minutes.length > 1 && requestChart(known),
+    state.minutes.length > 1 && requestChart(known, incidents),
     h('section', { class: 'card' },
       groupByDay(groupStartEvents(shown)).map(daySection),
       shown.length === 0 && h('p', { class: 'soft' }, 'No events in this period.'),
@@ -55,8 +49,9 @@ export function page() {
 async function loadOlderEvents() {
   olderEventsProblem = null
   try {
-    const { events } = await get('/v1/events?limit=1000')
+    const { events, incidents } = await get('/v1/events?limit=1000')
     olderEvents = withTimes(events)
+    olderIncidents = withPeriods(incidents)
   } catch (problem) {
     olderEventsProblem = problem
   }
@@ -70,6 +65,13 @@ function knownEvents() {
     unique.set(event.at + event.kind + event.node, event)
   }
   return [...unique.values()].sort((a, b) => b.t - a.t)
+}
+
+/** The polled incidents, and older ones that are over. Only polling would notice an end. */
+function knownIncidents() {
+  const polledSince = state.incidents.at(-1)?.from ?? Infinity
+  const older = olderIncidents.filter((incident) => incident.end && incident.from < polledSince)
+  return [...state.incidents, ...older]
 }
 
 function filters() {
@@ -92,24 +94,26 @@ function filters() {
   )
 }
 
-function requestChart(events) {
+function requestChart(events, incidents) {
   const points = state.minutes
   const to = points.at(-1).t
   const earliest = Math.min(points[0].t, to - hourMs)
   const from = Math.max(earliest, to - rangeMs)
   const options = { title: 'Requests per second', lines: requestLines, unit: count, least: 10 }
-  return h('div', { class: 'charts one' }, chart({ ...options, points, from, to, events }))
+  const data = { points, from, to, events, incidents }
+  return h('div', { class: 'charts one' }, chart({ ...options, ...data }))
 }
 
-function summary(known, inRange) {
+function summary(events, incidents) {
   if (!currentHealth()) return healthTitle()
-  const nodes = nodesWithOpenIncidents(known)
+  const nodes = nodesOf(incidents.filter((incident) => !incident.end))
   if (nodes.length > 0) {
     const verb = nodes.length > 1 ? 'need' : 'needs'
     return [h('span', { class: 'warn' }, 'Unresolved:'), ` ${list(nodes)} ${verb} attention.`]
   }
   if (currentHealth().status !== 'healthy') return healthTitle()
-  if (inRange.some((event) => event.severity === 'warning')) {
+  const hadFailure = incidents.some((incident) => incident.kind !== 'node_stopped')
+  if (hadFailure || events.some((event) => event.severity === 'warning')) {
     return [
       h('span', { class: 'good' }, 'All problems are resolved.'),
       ' The events are listed below.',
@@ -118,34 +122,27 @@ function summary(known, inRange) {
   return [h('span', { class: 'good' }, 'No incidents.'), ' Nothing went wrong in this period.']
 }
 
-/** The members with an incident that no later event has ended. events are newest first. */
-function nodesWithOpenIncidents(events) {
-  const later = new Set()
-  const open = new Set()
-  for (const { kind, node } of events) {
-    const resolvingKind = resolvingKinds[kind]
-    const isResolved = later.has(`${resolvingKind} ${node}`) || later.has(`node_started ${node}`)
-    if (resolvingKind && !isResolved) open.add(node)
-    later.add(`${kind} ${node}`)
-  }
-  const members = state.cluster?.members ?? []
-  return [...open].filter((name) => members.some((member) => member.name === name))
+function nodesOf(incidents) {
+  return [...new Set(incidents.map((incident) => incident.node))].sort(compareNames)
 }
 
 /** Which nodes were down, for how long, and how many requests failed. */
-function impactText(events) {
+function impactText(events, incidents) {
   const ofKind = (kind) => events.filter((event) => event.kind === kind)
   const total = (kind, field) => ofKind(kind).reduce((sum, event) => sum + (event[field] ?? 0), 0)
-  const names = [...new Set(ofKind('node_up').map((event) => event.node))]
-  const downtime = duration(total('node_up', 'duration_s'))
+  const outages = incidents.filter((incident) => isOutage(incident) && incident.end)
+  const names = nodesOf(outages)
+  const downtime = duration(outages.reduce((sum, { from, to }) => sum + (to - from) / 1000, 0))
+  const crashed = nodesOf(incidents.filter((incident) => incident.kind === 'node_crashed'))
   const failed = total('requests_failed', 'count')
   const delivered = total('writes_delivered', 'count')
 
   const sentences = []
+  if (crashed.length > 0) sentences.push(`${list(crashed)} restarted after a crash.`)
   if (names.length === 1) sentences.push(`${names[0]} was down for ${downtime}.`)
   if (names.length > 1) sentences.push(`${list(names)} were down for ${downtime} in total.`)
   if (failed > 0) sentences.push(`${plural(failed, 'request')} failed.`)
-  else if (names.length > 0) sentences.push('No request failed.')
+  else if (names.length > 0 && crashed.length === 0) sentences.push('No request failed.')
   if (delivered > 0) {
     sentences.push(`Hinted handoff delivered ${plural(delivered, 'missed write')}.`)
   }

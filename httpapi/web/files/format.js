@@ -90,7 +90,8 @@ export function list(names) {
 /** Turns a message of the API into a sentence. */
 export function sentence(text) {
   if (!text) return ''
-  const capitalized = text[0].toUpperCase() + text.slice(1)
+  const startsWithName = /^[a-z]*[\d:_./]/.test(text) // as in "n2 is down" or "carts: 3 keys"
+  const capitalized = startsWithName ? text : text[0].toUpperCase() + text.slice(1)
   return /[.!?]$/.test(text) ? capitalized : `${capitalized}.`
 }
 

@@ -1,7 +1,8 @@
 // How the pages present the health of the cluster and of a node.
 
 import { h } from './dom.js'
-import { currentHealth, state, unreachableText } from './state.js'
+import { sentence } from './format.js'
+import { currentHealth, isDown, state, unreachableText } from './state.js'
 
 /** The health summary of "rondo status", split into its first word and the rest. */
 function verdict() {
@@ -9,9 +10,18 @@ function verdict() {
   if (!health) {
     return { tone: 'soft', word: 'Unknown', rest: ' there is no current report from the cluster.' }
   }
-  const [word, ...rest] = health.message.split(':')
+  // The remedy for an outage is part of the first sentence, but too long for a title.
+  const isOutage = health.status === 'unavailable'
+  const message = isOutage ? health.message.replace('; ', '. ') : health.message
+  const [summary, ...advice] = message.split(/(?<=\.) /)
+  const [word, ...rest] = summary.split(':')
   const tone = { healthy: 'good', degraded: 'warn' }[health.status] ?? 'bad'
-  return { tone, word, rest: rest.join(':') }
+  return { tone, word, rest: rest.join(':'), advice }
+}
+
+/** The sentences that follow the title, and say what to do. */
+export function healthAdvice() {
+  return verdict().advice?.map(sentence) ?? []
 }
 
 export function healthTitle() {
@@ -30,6 +40,10 @@ export function healthBadge() {
   return h('a', { ...link, class: `health state ${tone}` }, word)
 }
 
+export function isAboutBackups(warning) {
+  return ['backup', 'backup_location', 'writes_paused'].includes(warning.code)
+}
+
 export function memberBadge(member) {
   const { tone, text } = memberStatus(member)
   return h('span', { class: `state ${tone}` }, text)
@@ -38,8 +52,7 @@ export function memberBadge(member) {
 function memberStatus(member) {
   const health = currentHealth()
   if (!health) return { tone: 'soft', text: 'unknown' }
-  if (member.health === 'dead') return { tone: 'bad', text: unreachableText(member.name) }
-  if (member.health === 'suspect') return { tone: 'warn', text: 'suspect' }
+  if (isDown(member)) return { tone: 'bad', text: unreachableText(member.name) }
   if (health.slow?.includes(member.name)) return { tone: 'warn', text: 'slow' }
   if (member.state === 'member') return { tone: 'good', text: 'up' }
   if (member.state === 'none') return { tone: 'warn', text: 'not in the ring' }

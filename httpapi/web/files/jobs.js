@@ -1,4 +1,4 @@
-// How the Backups page presents jobs, which are backups and restores that the cluster runs.
+// How the Backups page presents jobs, which are backups, restores and deletions that the cluster runs.
 
 import { h } from './dom.js'
 import { bytes, count, dateTime, plural, sentence } from './format.js'
@@ -32,7 +32,8 @@ export function jobSummary(job, controls) {
     // Without a value, the bar only shows activity.
     isActive(job) &&
       h('progress', { 'aria-label': 'Progress', ...(total ? { value: keys / total } : {}) }),
-    h('p', {}, job.kind === 'backup' ? backupProgress(job) : restoreProgress(job)),
+    h('p', {}, progressText(job)),
+    job.created_users && h('p', {}, createdUsers(job)),
     job.error && h('p', { class: tones[job.state] }, sentence(job.error)),
     job.warnings?.map((text) => h('p', { class: 'warn' }, sentence(text))),
     job.failures && h('pre', { class: 'code', tabindex: 0 }, job.failures.join('\n')),
@@ -42,25 +43,40 @@ export function jobSummary(job, controls) {
 
 function title(job) {
   if (job.kind === 'backup') return job.scheduled ? 'Scheduled backup' : 'Backup'
+  if (job.kind === 'deletion') return `Deletion of the backup of ${dateTime(job.backup)}`
   return `${changesData(job) ? 'Restore of' : 'Dry run for'} ${restoreScope(job.restore_request)}`
+}
+
+function progressText(job) {
+  if (job.kind === 'deletion') return `${bytes(job.progress.freed_bytes ?? 0)} freed.`
+  return job.kind === 'backup' ? backupProgress(job) : restoreProgress(job)
 }
 
 function backupProgress({ progress }) {
   const parts = [`${plural(progress.keys, 'key')} read`]
   if (progress.stored_bytes) parts.push(`${bytes(progress.stored_bytes)} of new files`)
+  if (progress.verified_bytes) parts.push(`${bytes(progress.verified_bytes)} of older files checked`)
   if (progress.pruned) parts.push(`${plural(progress.pruned, 'old backup')} removed`)
+  if (progress.freed_bytes) parts.push(`${bytes(progress.freed_bytes)} freed`)
   return `${parts.join(', ')}.`
 }
 
 function restoreProgress(job) {
-  const { keys, total_keys: total, restored, skipped, failed } = job.progress
+  const { keys, total_keys: total, restored, unchanged, skipped, expired, failed } = job.progress
   const parts = [
     total ? `${count(keys)} of ${plural(total, 'key')} read` : `${plural(keys, 'key')} read`,
     `${count(restored)} ${changesData(job) ? 'restored' : 'would be restored'}`,
   ]
+  if (unchanged) parts.push(`${count(unchanged)} already present`)
   if (skipped) parts.push(`${count(skipped)} skipped (changed since the backup)`)
+  if (expired) parts.push(`${count(expired)} expired`)
   if (failed) parts.push(`${count(failed)} failed`)
   return `${parts.join(', ')}.`
+}
+
+function createdUsers(job) {
+  const verb = changesData(job) ? 'Created' : 'Would create'
+  return `${verb} users: ${job.created_users.join(', ')}.`
 }
 
 function origin(job) {

@@ -9,7 +9,7 @@ import { bytes, count, duration, latency, plural, sentence } from './format.js'
 import { checkbox, pollView } from './forms.js'
 import { memberBadge } from './health.js'
 import { viewState } from './router.js'
-import { currentHealth, state, withTimes } from './state.js'
+import { currentHealth, isDown, state, withTimes } from './state.js'
 import { factList, headline, loading, table, titleBar } from './widgets.js'
 
 const pollIntervalMs = 4000
@@ -32,7 +32,7 @@ export function page(route) {
   }
 
   const view = viewState(`node ${member.id}`, () => pollView({ id: member.id }, load, pollIntervalMs))
-  const hasFailed = member.health === 'dead' || Boolean(view.pollProblem)
+  const hasFailed = isDown(member) || Boolean(view.pollProblem)
   const status = currentHealth() && !hasFailed ? view.status : null
   return [
     titleBar({ crumbs: [['Cluster', '#/']], title: member.name, subtitle: memberBadge(member) }),
@@ -128,7 +128,7 @@ function charts(points) {
 
 function peersCard({ name, peers = [] }) {
   if (peers.length === 0) return null
-  const tones = { alive: 'good', suspect: 'warn', dead: 'bad' }
+  const tones = { alive: 'good', unreachable: 'bad', dead: 'bad' }
   const columns = [
     { title: 'Peer' },
     { title: `As ${name} sees it` },

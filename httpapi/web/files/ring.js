@@ -9,7 +9,7 @@ import { button, messageBar, runChange } from './forms.js'
 import { ringPicture } from './ring_picture.js'
 import { viewState } from './router.js'
 import { isAdmin } from './session.js'
-import { refresh, state } from './state.js'
+import { isDown, refresh, state } from './state.js'
 import { headline, loading, nodeDot, table } from './widgets.js'
 
 // The change being planned, by node name. It survives a visit to another page.
@@ -136,7 +136,7 @@ function memberRow(member, largestShare) {
     h('th', { scope: 'row' },
       nodeDot(member.name),
       member.name,
-      member.health === 'dead' && h('span', { class: 'state bad' }, 'unreachable'),
+      isDown(member) && h('span', { class: 'state bad' }, 'unreachable'),
     ),
     h('td', { class: 'weight' }, member.state !== 'none' && weightControl(member)),
     h('td', { class: 'grow' }, bars),
@@ -222,7 +222,7 @@ function joinInstructions() {
   const isSecured = members.some((member) => member.secret)
   const isLoopback = members.every((member) => /^(127\.|\[::1\]|localhost:)/.test(member.http))
   const machine = isLoopback ? 'the same machine' : 'another machine'
-  const dead = members.filter((member) => member.health === 'dead').map((member) => member.name)
+  const dead = members.filter(isDown).map((member) => member.name)
   const outlook = dead.length === 0
     ? 'A new node joins automatically.'
     : h('span', { class: 'warn' },

@@ -3,7 +3,7 @@
 
 import { classes, h, redraw } from './dom.js'
 import { compareNames, nodeColor, plural } from './format.js'
-import { regionOf, state } from './state.js'
+import { isDown, regionOf, state } from './state.js'
 import { nodeDot } from './widgets.js'
 
 // In the coordinates of the SVG.
@@ -37,11 +37,9 @@ export function ringPicture() {
   const { members } = state.cluster
   if (ring && cached.ring !== ring) cached = { ring, ...ringPaths(ring) }
 
-  const dead = new Set(
-    members.filter((member) => member.health === 'dead').map((member) => member.name),
-  )
   const owners = members.filter((member) => member.state !== 'none')
-  const upCount = owners.filter((member) => !dead.has(member.name)).length
+  const dead = new Set(owners.filter(isDown).map((member) => member.name))
+  const upCount = owners.filter((member) => !isDown(member)).length
   const shares = members.map((member) => `${member.name} ${shareText(member)}`)
   const description = `${upCount} of ${owners.length} nodes are up. ${shares.join(', ')}`
 

@@ -23,6 +23,7 @@ export const state = {
   minutes: [], // the same for the last day
   nodes: new Map(), // the latest metrics of each node, by name
   events: [], // newest first
+  incidents: [], // newest first; see withPeriods
   unreachableNodes: {}, // the nodes whose events are missing, each with the reason
   problem: null, // why the last polling round failed
   lastResponse: 0, // when a round last succeeded, by the node's clock
@@ -44,12 +45,26 @@ function pollIntervalMs() {
   return 2000 + 50 * (state.cluster?.members.length ?? 0)
 }
 
+/** Whether a member is down. The health summary decides, so that no page contradicts it. */
+export function isDown(member) {
+  const isAlive = member.health === 'alive'
+  if (!state.health || member.state === 'none') return !isAlive
+  if (!state.health.down.includes(member.name)) return false
+  // The summary has only names, and a replacement has that of its predecessor.
+  const namesakes = state.cluster.members.filter(({ name }) => name === member.name)
+  return namesakes.length === 1 || !isAlive
+}
+
 /** The label of an unreachable node, with the start of the outage if it is known. */
 export function unreachableText(name) {
-  const kinds = ['node_up', 'node_down', 'node_stopped']
-  const last = state.events.find((event) => event.node === name && kinds.includes(event.kind))
-  if (!last || last.kind === 'node_up') return 'unreachable'
-  return `unreachable since ${hour(last.t)}`
+  const last = state.incidents.find((incident) => incident.node === name && isOutage(incident))
+  if (!last || last.end) return 'unreachable'
+  return `unreachable since ${hour(last.from)}`
+}
+
+/** Whether an incident is a period in which a node did not run or could not be reached. */
+export function isOutage(incident) {
+  return incident.kind === 'node_down' || incident.kind === 'node_stopped'
 }
 
 /** The region of a node, or undefined unless the cluster has several. */
@@ -187,7 +202,7 @@ async function loadRing() {
 }
 
 async function loadEvents() {
-  const { events, unreachable = {} } = await get(`/v1/events?limit=${maxEvents}`)
+  const { events, incidents, unreachable = {} } = await get(`/v1/events?limit=${maxEvents}`)
   // Keep what unreachable nodes have contributed to, or the past would change during an outage.
   const kept = state.events.filter((event) => event.seen_by.some((name) => name in unreachable))
   const fresh = withTimes(events)
@@ -197,6 +212,7 @@ async function loadEvents() {
   }
   const all = [...fresh, ...kept]
   state.events = all.sort((a, b) => b.t - a.t).slice(0, maxEvents)
+  state.incidents = withPeriods(incidents)
   state.unreachableNodes = unreachable
 }
 
@@ -234,4 +250,13 @@ async function loadSeconds() {
 /** Adds the field t to points or events. */
 export function withTimes(items) {
   return items.map((item) => ({ ...item, t: Date.parse(item.at) }))
+}
+
+/** Adds the fields from and to, in milliseconds, to incidents. One that lasts ends at Infinity. */
+export function withPeriods(incidents) {
+  return incidents.map((incident) => ({
+    ...incident,
+    from: Date.parse(incident.start),
+    to: incident.end ? Date.parse(incident.end) : Infinity,
+  }))
 }
