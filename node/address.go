@@ -91,7 +91,7 @@ func (in *instance) detectOwnAddress(ctx context.Context) (string, error) {
 		}
 	}
 	if lookupErr != nil {
-		in.log.Warn("cannot resolve the seed nodes yet; advertising an address that may be wrong until DNS responds; set --advertise to avoid this", "address", host, "reason", lookupErr)
+		in.log.Warn("cannot resolve the seed nodes yet; advertising an address that may be wrong until DNS responds; set --advertise (RONDO_ADVERTISE) to avoid this", "address", host, "reason", lookupErr)
 		in.loops.Go(func() { in.recheckOwnAddress(ctx, host) })
 	}
 	return host, nil
@@ -111,7 +111,7 @@ func interfaceAddress() (string, error) {
 		}
 	}
 	if host == "" {
-		return "", errors.Join(errors.New("cannot find an address to advertise for a wildcard listener: set --advertise"), err)
+		return "", errors.Join(errors.New("cannot find an address to advertise for a wildcard listener: set --advertise (RONDO_ADVERTISE)"), err)
 	}
 	return host, nil
 }

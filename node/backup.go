@@ -8,10 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cluster/jobs"
+	"github.com/rondodb/rondo/cluster/lineage"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/internal/pacing"
 )
@@ -30,6 +32,10 @@ func (c *Config) backupSettings() (jobs.Settings, error) {
 	if c.BackupConsistent && c.BackupInterval < 0 {
 		return jobs.Settings{}, errors.New("--backup-consistent applies to scheduled backups, and needs --backup-interval")
 	}
+	scheduled := api.BackupRequest{Consistent: c.BackupConsistent, MaxPause: c.BackupMaxPause}
+	if _, err := scheduled.PauseLimit(); err != nil {
+		return jobs.Settings{}, fmt.Errorf("--backup-max-pause: %w", err)
+	}
 	if strings.HasPrefix(c.BackupIdentityFile, "AGE-SECRET-KEY-") {
 		return jobs.Settings{}, errors.New("--backup-identity-file takes the name of a file, not the private key itself")
 	}
@@ -47,9 +53,16 @@ func (c *Config) backupSettings() (jobs.Settings, error) {
 		Store:        location,
 		Interval:     c.BackupInterval,
 		Consistent:   c.BackupConsistent,
+		MaxPause:     c.BackupMaxPause,
 		Users:        c.BackupUsers,
 		Recipients:   recipients,
 		IdentityFile: c.BackupIdentityFile,
+	}
+	if c.BackupTime != "" {
+		settings.Offset, err = jobs.ParseOffset(c.BackupTime, c.BackupInterval)
+		if err != nil {
+			return jobs.Settings{}, fmt.Errorf("--backup-time: %w", err)
+		}
 	}
 	if len(c.BackupKeep) > 0 {
 		if err := settings.Keep.Set(strings.Join(c.BackupKeep, ",")); err != nil {
@@ -64,12 +77,21 @@ func (in *instance) buildJobs() error {
 	if err != nil {
 		return err
 	}
+	in.lineage = lineage.New(lineage.Config{
+		Self:       in.store.NodeID(),
+		CopyID:     in.store.CopyID(),
+		RPC:        in.rpc,
+		Nodes:      in.nodesToQuery,
+		Layout:     in.Layout,
+		ChangePart: in.topology.ChangePart,
+	})
 	in.jobs = jobs.New(applyConfigHook(in.config.machine, jobs.Config{
 		Settings:  settings,
 		Self:      in.store.NodeID(),
 		Name:      in.config.Name,
 		Node:      in,
 		Agreement: in.topology,
+		Lineage:   in.lineage,
 		RPC:       in.rpc,
 		Nodes:     in.nodesToQuery,
 		Logger:    in.log,
@@ -101,6 +123,9 @@ func (in *instance) startJobs(ctx context.Context) {
 
 // Jobs returns the manager of backup and restore jobs.
 func (in *instance) Jobs() ops.Jobs { return in.jobs }
+
+// Lineage returns the service that distinguishes the cluster from its clones.
+func (in *instance) Lineage() ops.Lineage { return in.lineage }
 
 // WritePauses returns the service that pauses writes.
 func (in *instance) WritePauses() ops.WritePauses { return in.pauses }

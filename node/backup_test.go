@@ -37,7 +37,7 @@ func TestJobsBackUpToS3AndRestore(t *testing.T) {
 	send(http.MethodPut, "kv/b/changed?timeout=1m", `"second"`)
 	send(http.MethodPost, "backups?wait=1m", "", "succeeded")
 	send(http.MethodGet, "backups", "", `"inherited_keys":1`)
-	send(http.MethodGet, "backups", "", `"full_reason":"there is no previous backup"`)
+	send(http.MethodGet, "backups", "", `"full_reason":"there is no previous backup`)
 
 	send(http.MethodPost, "backups/latest/restore?wait=1m", `{"bucket":"b","as":"copy"}`, "succeeded")
 	send(http.MethodGet, "kv/copy/kept?raw=true", "", "first")

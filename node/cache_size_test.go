@@ -15,7 +15,7 @@ func TestAutoCacheSize(t *testing.T) {
 		1 << 30:        "128MiB",
 		4_000_000_000:  "476MiB",
 		16 << 30:       "2GiB",
-		16 << 40:       "1024GiB",
+		16 << 40:       "1TiB",
 		sysmem.Unknown: "128MiB",
 	} {
 		assert.Equal(t, want, formatSize(autoCacheSize(memory)), "%d bytes of memory", memory)

@@ -85,7 +85,9 @@ type Config struct {
 
 	BackupTo           string        // directory or S3 URL of the cluster's own backups; "" = none
 	BackupInterval     time.Duration // of scheduled backups; negative = none
+	BackupTime         string        // time of day of scheduled backups, as HH:MM in UTC; "" = midnight
 	BackupConsistent   bool          // scheduled backups pause writes
+	BackupMaxPause     string        // limit of that pause, such as "2m"; "" = api.DefaultMaxPause
 	BackupKeep         []string      // retention rules; none = keep all backups
 	BackupUsers        bool          // backups include the users
 	BackupEncryptTo    []string      // age public keys
@@ -93,9 +95,6 @@ type Config struct {
 
 	// AcceptLoss is the ID of a data loss. The node gives up the lost data that no other replica has.
 	AcceptLoss string
-
-	// IgnoreRings lists the IDs of other rings with this cluster name that never supersede this one.
-	IgnoreRings []string
 
 	// Pipelines says on which connections clients may open a pipeline: direct, proxied or off.
 	Pipelines string
@@ -107,6 +106,10 @@ type Config struct {
 
 	// LogQueue is the queue behind the node's logger, for its metrics. It may be nil.
 	LogQueue *logqueue.Queue
+
+	// UnknownVariables names the environment variables that look like settings but are none, each with
+	// a suggestion. The health report shows them, so they must not include values.
+	UnknownVariables []string
 
 	sources map[string]string // origin of each setting, by name: flag, env, file or default
 	machine hostEnvironment
@@ -177,6 +180,10 @@ func (c *Config) validate() error {
 	c.provisioning = spec
 	return c.validateAddresses()
 }
+
+// CheckProvisioning returns the errors of the entries in ProvisionFile that a node would skip as
+// invalid. The Config must come from LoadConfig.
+func (c *Config) CheckProvisioning() error { return c.provisioning.Check() }
 
 // validateFounders rejects a list with which the node would wait forever.
 func (c *Config) validateFounders() error {
@@ -266,6 +273,9 @@ func (c *Config) validateAddresses() error {
 // cluster secret: either there is none, or --insecure is set, as it is while a secret is being
 // rolled out.
 func (c *Config) AcceptsUnauthenticated() bool { return c.SecretFile == "" || c.Insecure }
+
+// acceptsPlainHTTP reports whether other machines may use the API without TLS.
+func (c *Config) acceptsPlainHTTP() bool { return c.PlainHTTP || c.AcceptsUnauthenticated() }
 
 // anonymousAccess returns the access that unauthenticated requests have, or 0 for none.
 func (c *Config) anonymousAccess() auth.Action {

@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/antientropy/lag"
 	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/httpapi/metrics"
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/quorum/staleness"
 	"github.com/rondodb/rondo/ring"
 )
@@ -31,10 +32,11 @@ var stalenessMetrics = metrics.Table[staleness.Counts]{
 		func(counts staleness.Counts) any { return counts.Stale }),
 }
 
-// lagState is the replication lag of each live peer, with the ring that has their names.
+// lagState is the replication lag of each live peer, with the ring that has their regions.
 type lagState struct {
 	lags   map[ring.NodeID]time.Duration
 	layout *ring.Layout
+	names  *nodename.Directory
 }
 
 var lagMetrics = metrics.Table[lagState]{
@@ -46,7 +48,7 @@ var lagMetrics = metrics.Table[lagState]{
 			for _, id := range slowestFirst[:min(len(slowestFirst), maxLaggingPeers)] {
 				if s.lags[id] >= noticeableLag {
 					peer := ringMember(s.layout, ring.Member{ID: id})
-					emit(s.lags[id], "peer", string(id), "name", peer.Name, "region", peer.Region)
+					emit(s.lags[id], "peer", s.names.UniqueName(id), "region", peer.Region)
 				}
 			}
 		}),
@@ -58,7 +60,7 @@ func (in *instance) sendConsistencyMetrics(send metrics.SampleFunc) {
 		stalenessMetrics.Send(send, totals.Served[level], "level", name, "kind", "served")
 		stalenessMetrics.Send(send, totals.Predicted[level], "level", name, "kind", "predicted")
 	}
-	lagMetrics.Send(send, lagState{lags: in.livePeerLags(lag.MaxWindow), layout: in.Layout()})
+	lagMetrics.Send(send, lagState{lags: in.livePeerLags(lag.MaxWindow), layout: in.Layout(), names: in.names})
 }
 
 // sampleConsistency fills in the staleness at r=one and the replication lag of the last second.

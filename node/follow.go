@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -21,14 +22,17 @@ func (in *instance) watchClusterChanges(ctx context.Context) {
 	connected := map[ring.NodeID]bool{}
 	hasData := false
 	in.applyLayout(ctx, &progress)
-	nextWarning := time.Now().Add(firstReadinessWarning)
+	readiness := readinessLog{log: in.log, nextWarning: time.Now().Add(firstReadinessWarning)}
 	for {
-		nextWarning = in.warnIfNotReady(nextWarning)
 		if !hasData {
 			hasData = in.announceIfHasHeldKeys(ctx)
 		}
 		in.connectToNewPeers(connected)
 		in.applyLayout(ctx, &progress)
+		ready, reason := in.Ready()
+		if !in.draining.Load() { // a shutdown has its own messages
+			readiness.record(ready, reason)
+		}
 
 		select {
 		case <-ctx.Done():
@@ -80,17 +84,23 @@ func (in *instance) applyLayout(ctx context.Context, progress *layoutProgress) {
 	}
 }
 
-// warnIfNotReady logs why the node is not ready if a warning is due. It returns when the next one is.
-func (in *instance) warnIfNotReady(due time.Time) time.Time {
-	ready, reason := in.Ready()
-	if ready {
-		return time.Now().Add(firstReadinessWarning)
+// readinessLog logs when a node becomes ready or stops being so, and repeats the reason while it is not.
+type readinessLog struct {
+	log         *slog.Logger
+	wasReady    bool
+	nextWarning time.Time
+}
+
+func (l *readinessLog) record(ready bool, reason string) {
+	warningDue := l.wasReady || !time.Now().Before(l.nextWarning)
+	switch {
+	case ready && !l.wasReady:
+		l.log.Info("the node is ready")
+	case !ready && warningDue:
+		l.log.Warn("the node is not ready", "reason", reason)
+		l.nextWarning = time.Now().Add(readinessWarningInterval)
 	}
-	if time.Now().Before(due) {
-		return due
-	}
-	in.log.Warn("the node is not ready", "reason", reason)
-	return time.Now().Add(readinessWarningInterval)
+	l.wasReady = ready
 }
 
 // announceIfHasHeldKeys tells the membership if the store has ever held keys, and reports whether
@@ -123,6 +133,9 @@ func (in *instance) connectToNewPeers(connected map[ring.NodeID]bool) {
 			if err := in.client.Connect(other.ID); err != nil {
 				in.log.Debug("cannot connect to a peer; requests will retry", "node", other.Name, "error", err)
 			}
+		}
+		if alive {
+			in.client.Redial(other.ID) // so that its health is known without requests
 		}
 		connected[other.ID] = alive
 	}

@@ -412,13 +412,13 @@ func checkGoldenBackups(a *apiTest, facts *goldenFacts) {
 	}
 }
 
-// readManifest returns the text of the manifest that has this number.
-func readManifest(t *testing.T, location string, number int) string {
+// readManifest returns the text of the manifest at a position, from 1.
+func readManifest(t *testing.T, location string, position int) string {
 	t.Helper()
-	manifests, err := filepath.Glob(filepath.Join(location, "backups", fmt.Sprintf("*Z-%d.json", number)))
+	manifests, err := filepath.Glob(filepath.Join(location, "backups", "*Z-*.json"))
 	require.NoError(t, err)
-	require.Len(t, manifests, 1)
-	return string(golden.ReadFile(t, manifests[0]))
+	require.GreaterOrEqual(t, len(manifests), position)
+	return string(golden.ReadFile(t, manifests[position-1]))
 }
 
 // wantGoldenRestore restores the last backup of a location into an empty cluster, and one bucket of the

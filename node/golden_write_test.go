@@ -199,8 +199,9 @@ func (w *goldenWriter) backUpOneChange() {
 
 // commitWithoutReleasingLocks leaves a transaction whose writes are only in its slot.
 func (w *goldenWriter) commitWithoutReleasingLocks() {
-	w.txnMessages.lose("release")
-	w.ok("n1", http.MethodPost, "txn", `[{"bucket":"registers","put":"from","value":1},{"bucket":"registers","put":"to","value":2}]`)
+	w.txnMessages.lose("release", "read")
+	response := w.call("n1", http.MethodPost, "txn?timeout=1s", `[{"bucket":"registers","put":"from","value":1},{"bucket":"registers","put":"to","value":2}]`)
+	require.Contains(w.t, response.Detail, "has committed")
 	w.facts.HasTransaction = true
 }
 

@@ -23,6 +23,8 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 	switch op {
 	case peer.OpCoordinate, peer.OpLock, peer.OpFinishTxn:
 		return h.node.coordinator.HandleForwardedWrite(ctx, from, layout, body)
+	case peer.OpLease:
+		return h.node.coordinator.HandleLeaseUpdate(ctx, from, layout, body)
 	case peer.OpForwardedBatch:
 		return h.node.coordinator.HandleForwardedBatch(ctx, from, layout, body)
 	case peer.OpList:
@@ -53,7 +55,7 @@ type fencingTransport struct {
 // Call implements rpc.Transport.
 func (t fencingTransport) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, op peer.Op, request []byte) ([]byte, error) {
 	if rpc.IDOf(request) != rpc.SyncLayout && t.node.members.IsFencedFrom(to) {
-		return nil, message.NewRefusal("a forced failover has excluded this node from that node's cluster")
+		return nil, message.NewRefusal("a rebuild or a forced failover has excluded this node from that node's cluster")
 	}
 	return t.next.Call(ctx, to, ringVersion, op, request)
 }

@@ -31,7 +31,7 @@ func TestCallsAreCountedByMethod(t *testing.T) {
 		{peer.OpRepair, rpc.RepairRoots, message.StaleRingError("old"), `method="repair_roots"`},
 		{peer.OpChanges, 1, context.Canceled, `method="watch_poll"`},
 	} {
-		transport := countingTransport{client: fixedTransport{test.err}, metrics: newMetrics()}
+		transport := countingTransport{client: fixedTransport{test.err}, metrics: newMetrics(nil)}
 		_, err := transport.Call(t.Context(), "n2", 0, test.op, []byte{byte(test.id)})
 		assert.Equal(t, test.err, err)
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/history"
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/gossip"
 	apimetrics "github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/peer/rpc"
@@ -118,7 +119,9 @@ func (in *instance) nodesToQuery() []rpc.Node {
 	self := in.store.NodeID()
 	nodes := []rpc.Node{{ID: self, Name: in.nodeName(self), Alive: true}}
 	for _, other := range in.otherNodes() {
-		nodes = append(nodes, rpc.Node{ID: ring.NodeID(other.ID), Name: other.Name, Alive: other.Alive})
+		// An unreachable node is called too: it may be serving clients, and a write pause must not skip it.
+		id := ring.NodeID(other.ID)
+		nodes = append(nodes, rpc.Node{ID: id, Name: other.Name, Alive: in.members.Alive(id)})
 	}
 	return nodes
 }
@@ -134,7 +137,7 @@ func (in *instance) otherNodes() (out []history.Node) {
 		out = append(out, history.Node{
 			ID:       string(n.ID),
 			Name:     known.Name,
-			Alive:    n.Health != gossip.Dead,
+			Alive:    n.Health == gossip.Alive,
 			Stopping: n.Draining,
 		})
 	}
@@ -147,6 +150,9 @@ func (in *instance) sampleClusterState(s *history.ClusterState, store *storage.S
 	if layout := in.members.Membership.Layout(); layout != nil {
 		s.Ring = layout.Version()
 		s.Stable = layout.Phase() == ring.Stable
+		if !s.Stable {
+			s.Change = "it " + topology.DescribeChange(layout)
+		}
 		s.IsMember = layout.IsMember(in.store.NodeID())
 		s.MemberIDs = map[string]string{}
 		for _, m := range layout.Members() {
@@ -162,6 +168,7 @@ func (in *instance) sampleClusterState(s *history.ClusterState, store *storage.S
 			s.Regions[r.Name] = api.RoleOf(r.ReadReplica)
 		}
 		s.Failovers = layout.Epoch().Failovers()
+		s.Rebuilt = layout.WasRebuilt()
 		for _, id := range layout.LostMembers() {
 			s.Lost = append(s.Lost, in.nodeName(id))
 		}

@@ -94,7 +94,7 @@ func TestLargeMetricSeries(t *testing.T) {
 	inLarge(t, func(t *testing.T, c *large) {
 		c.each("PUT", 20)
 		c.each("GET", 20)
-		worstCase := newMetrics()
+		worstCase := newMetrics(nil)
 		for _, peer := range c.hosts[1:c.nodes] {
 			for _, class := range []string{"read", "write", "coordinate", "forwarded_batch", "list", "fallback", "write_batch", "read_batch", "prepare"} {
 				for _, outcome := range []string{"ok", "timeout", "unreachable", "overloaded", "error"} {

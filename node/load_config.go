@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -50,7 +51,26 @@ func LoadConfig(file string, flag, env func(name string) (string, bool)) (Config
 			return c, fmt.Errorf("%s: %w", where, err)
 		}
 	}
-	return c, c.validate()
+	if err := c.validate(); err != nil {
+		return c, withVariableNames(err)
+	}
+	return c, nil
+}
+
+// withVariableNames adds the environment variables of the flags that err mentions. Containers and
+// services are configured with those.
+func withVariableNames(err error) error {
+	flags := regexp.MustCompile(`--[a-z-]+`).FindAllString(err.Error(), -1)
+	var variables []string
+	for _, s := range Settings() {
+		if slices.Contains(flags, "--"+s.Name) {
+			variables = append(variables, s.EnvVarName())
+		}
+	}
+	if len(variables) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w (in the environment: %s)", err, strings.Join(variables, ", "))
 }
 
 // rejectQuotes rejects quotes around a value: no shell has removed them, so they would become part of a

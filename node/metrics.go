@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -19,8 +20,8 @@ import (
 // one, add it to the table of the state that it reads, and regenerate docs/metrics.md with "make docs".
 
 // newMetrics returns a registry with the definitions of all tables that instance.Metrics sends.
-func newMetrics() *metrics.Metrics {
-	return metrics.New(slices.Concat(
+func newMetrics(names *nodename.Directory) *metrics.Metrics {
+	return metrics.New(names, slices.Concat(
 		instanceMetrics.Definitions(),
 		txnMetrics.Definitions(),
 		clusterMetrics.Definitions(),
@@ -45,8 +46,13 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 	in.sendClusterMetrics(send)
 	sendRingMetrics(send, in.Layout(), in.topology.LocalProgress(), in.store.NodeID())
 	in.sendConsistencyMetrics(send)
+	// A name can pass to a replacement at any moment, and a duplicate series would fail the scrape.
+	peers := map[string]peer.PeerStats{}
 	for _, p := range in.client.Stats() {
-		peerMetrics.Send(send, p, "peer", string(p.Peer))
+		peers[in.names.UniqueName(p.Peer)] = p
+	}
+	for name, p := range peers {
+		peerMetrics.Send(send, p, "peer", name)
 	}
 
 	stats := in.store.Stats()
@@ -61,7 +67,7 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 }
 
 var instanceMetrics = metrics.Table[*instance]{
-	metrics.Series(metrics.Requests.Gauge("rondo_http_certificate_expiry_seconds", "Time until the TLS certificate in --http-cert expires; negative once it has. Absent without that setting."),
+	metrics.Series(metrics.Requests.Gauge("rondo_http_certificate_expiry_seconds", "Time until the TLS certificate in RONDO_HTTP_CERT expires; negative once it has. Absent without that setting."),
 		func(in *instance, emit metrics.Emit) {
 			if in.https != nil {
 				emit(time.Until(in.https.ExpiresAt()).Seconds())
@@ -92,8 +98,20 @@ var instanceMetrics = metrics.Table[*instance]{
 			ready, _ := in.Ready()
 			return ready
 		}),
+	metrics.Series(metrics.Membership.Gauge("rondo_warnings", "Warnings of GET /v1/cluster/health that this node observes itself, by code."),
+		func(in *instance, emit metrics.Emit) {
+			for code, count := range in.countLocalWarnings() {
+				emit(count, "code", code)
+			}
+		}),
 	metrics.Value(metrics.Membership.Gauge("rondo_read_only", "1 while an operator has made the cluster read-only, else 0."),
 		func(in *instance) any { return ring.ReadOnlyReason(in.Layout()) != "" }),
+	metrics.Series(metrics.Membership.Gauge("rondo_cluster_founded_timestamp_seconds", "Unix time at which the cluster was founded, or 0 if it was not recorded. Absent while the node has no ring."),
+		func(in *instance, emit metrics.Emit) {
+			if layout := in.Layout(); layout != nil {
+				emit(max(0, layout.Founding().Time.Unix()))
+			}
+		}),
 	metrics.Series(metrics.Membership.Gauge("rondo_backup_age_seconds", "Time since the last backup of the cluster finished. Absent if none was recorded."),
 		func(in *instance, emit metrics.Emit) {
 			if last := ops.LastBackupTime(in.Layout()); last != nil {
@@ -106,12 +124,16 @@ var instanceMetrics = metrics.Table[*instance]{
 				emit(interval.Seconds())
 			}
 		}),
-	metrics.Value(metrics.Membership.Gauge("rondo_backup_failing", "1 if the last backup job failed, or an incomplete restore suspends backups, else 0."),
-		func(in *instance) any { return in.jobs.Status().Problem != "" }),
-	metrics.Series(metrics.Membership.Gauge("rondo_job_running", "1 while the cluster runs a job of this kind (backup or restore), else 0."),
+	metrics.Value(metrics.Membership.Gauge("rondo_backup_failing", "1 if the last backup job failed or replaced a failed consistent one, or backups are suspended, else 0."),
+		func(in *instance) any { return in.jobs.Status().IsFailing }),
+	metrics.Value(metrics.Membership.Gauge("rondo_backups_damaged", "Backups in the location that are known to have a damaged, missing or unreadable file."),
+		func(in *instance) any { return in.jobs.Status().Damaged }),
+	metrics.Value(metrics.Membership.Gauge("rondo_backups_lost", "1 if backups have vanished from the location, else 0."),
+		func(in *instance) any { return in.jobs.Status().HasLost }),
+	metrics.Series(metrics.Membership.Gauge("rondo_job_running", "1 while the cluster runs a job of this kind (backup, restore or deletion), else 0."),
 		func(in *instance, emit metrics.Emit) {
 			running := in.jobs.Status().Running
-			for _, kind := range []api.JobKind{api.JobBackup, api.JobRestore} {
+			for _, kind := range []api.JobKind{api.JobBackup, api.JobRestore, api.JobDeletion} {
 				emit(kind == running, "kind", string(kind))
 			}
 		}),
@@ -162,8 +184,6 @@ var txnMetrics = metrics.Table[txn.Stats]{
 		func(s txn.Stats) any { return s.Attempts }),
 	metrics.Value(metrics.Quorums.Counter("rondo_txn_aborts_total", "Locks whose attempt this node has aborted, because an older transaction needed the key or the holder took too long."),
 		func(s txn.Stats) any { return s.Aborts }),
-	metrics.Value(metrics.Quorums.Counter("rondo_txn_pending_releases_total", "Keys whose release was unconfirmed when their transaction was acknowledged."),
-		func(s txn.Stats) any { return s.PendingReleases }),
 	metrics.Value(metrics.Quorums.Counter("rondo_txn_slots_created_total", "Slots that this node has created. A slot holds the decision of one transaction after another."),
 		func(s txn.Stats) any { return s.SlotsCreated }),
 	metrics.Value(metrics.Quorums.Counter("rondo_txn_slots_deleted_total", "Idle slots that this node has deleted."),
@@ -181,7 +201,7 @@ var clusterMetrics = metrics.Table[api.Cluster]{
 				emit(1, "id", m.ID, "name", m.Name, "region", m.Region, "zone", m.Zone)
 			}
 		}),
-	metrics.Series(metrics.Membership.Gauge("rondo_members", "Known nodes, by health (alive, suspect, dead) and state (member, joining, leaving, lost, none)."),
+	metrics.Series(metrics.Membership.Gauge("rondo_members", "Known nodes, by health (alive, unreachable, dead) and state (member, joining, leaving, lost, none)."),
 		func(cluster api.Cluster, emit metrics.Emit) {
 			type memberKind struct{ health, state string }
 			counts := map[memberKind]int{}
@@ -198,20 +218,20 @@ var clusterMetrics = metrics.Table[api.Cluster]{
 				emit(*cluster.AutoRemoval.RemainingS)
 			}
 		}),
-	metrics.Value(metrics.Membership.Gauge("rondo_auto_removal_blocked", "1 if dead members will not be removed automatically, else 0. rondo status says why."),
+	metrics.Value(metrics.Membership.Gauge("rondo_auto_removal_blocked", "1 if dead members will not be removed automatically, else 0. GET /v1/cluster says why."),
 		func(cluster api.Cluster) any {
 			return cluster.AutoRemoval != nil && cluster.AutoRemoval.RemainingS == nil
 		}),
 	metrics.Value(metrics.Membership.Gauge("rondo_ring_conflict", "1 if this node has met another ring with the same cluster name within the last minute, or is superseded by one, else 0."),
 		func(cluster api.Cluster) any { return cluster.Conflict != nil }),
-	metrics.Value(metrics.Regions.Gauge("rondo_fenced", "1 if a forced failover has excluded this node from the cluster, else 0."),
+	metrics.Value(metrics.Regions.Gauge("rondo_fenced", "1 if a rebuild or a forced failover has excluded this node from the cluster, else 0."),
 		func(cluster api.Cluster) any { return cluster.Fenced }),
 }
 
 var regionMetrics = metrics.Table[api.Region]{
 	metrics.Value(metrics.Regions.Gauge("rondo_region_members", "Members of a region."),
 		func(r api.Region) any { return r.Members }),
-	metrics.Value(metrics.Regions.Gauge("rondo_region_alive_members", "Members of a region that this node does not consider dead."),
+	metrics.Value(metrics.Regions.Gauge("rondo_region_alive_members", "Members of a region that this node does not consider down."),
 		func(r api.Region) any { return r.Alive }),
 	metrics.Series(metrics.Regions.Gauge("rondo_region_lag_seconds", "Replication lag of a region: the age of the oldest write from another region that it may lack. Absent until it has been measured."),
 		func(r api.Region, emit metrics.Emit) {
@@ -321,7 +341,7 @@ var storeMetrics = metrics.Table[storage.Stats]{
 		func(stats storage.Stats) any { return stats.CacheBytes }),
 	metrics.Value(metrics.Storage.Gauge("rondo_store_cache_entries", "Objects in the object cache."),
 		func(stats storage.Stats) any { return stats.CacheEntries }),
-	metrics.Value(metrics.Storage.Gauge("rondo_store_table_index_bytes", "Memory used by the indexes and Bloom filters of tables. Starts at 0 and grows as tables are read, up to four times --cache, or 32 MiB if that is more."),
+	metrics.Value(metrics.Storage.Gauge("rondo_store_table_index_bytes", "Memory used by the indexes and Bloom filters of tables. Starts at 0 and grows as tables are read, up to four times RONDO_CACHE, or 32 MiB if that is more."),
 		func(stats storage.Stats) any { return stats.Lookups.Bytes }),
 	metrics.Value(metrics.Storage.Counter("rondo_store_table_evictions_total", "Tables closed for lack of memory or file descriptors. If this grows, reads and writes are slower than necessary, and the log says which limit to raise."),
 		func(stats storage.Stats) any { return stats.Lookups.Evicted }),
@@ -396,17 +416,17 @@ var diskMetrics = metrics.Table[storage.Stats]{
 // hintState summarizes the hints on this node.
 type hintState struct {
 	paused  bool
-	pending map[string]int // by the ID of the target
+	pending map[string]int // by the name of the target
 	total   api.HintSummary
 }
 
 var hintMetrics = metrics.Table[hintState]{
 	metrics.Value(metrics.Hints.Gauge("rondo_hints_paused", "1 while an operator has paused hinted handoff, else 0."),
 		func(s hintState) any { return s.paused }),
-	metrics.Series(metrics.Hints.Gauge("rondo_hints_pending", "Hints stored on this node, by the ID of the target node."),
+	metrics.Series(metrics.Hints.Gauge("rondo_hints_pending", "Hints stored on this node, by the name of the target node."),
 		func(s hintState, emit metrics.Emit) {
-			for id, count := range s.pending {
-				emit(count, "target", id)
+			for name, count := range s.pending {
+				emit(count, "target", name)
 			}
 		}),
 	metrics.Value(metrics.Hints.Gauge("rondo_hints_bytes", "Approximate size on disk of all hints on this node."),
@@ -425,12 +445,12 @@ func (in *instance) sendHintMetrics(send metrics.SampleFunc, hints api.Hints) {
 	pending := map[string]int{}
 	for _, n := range in.members.Nodes() {
 		if n.ID != in.store.NodeID() {
-			pending[string(n.ID)] = 0
+			pending[in.names.UniqueName(n.ID)] = 0
 		}
 	}
 	var total api.HintSummary
 	for _, h := range hints.Targets {
-		pending[h.ID] = h.Count
+		pending[in.names.UniqueName(ring.NodeID(h.ID))] += h.Count
 		total.Bytes += h.Bytes
 		total.OldestS = max(total.OldestS, h.OldestS)
 		total.Delivered += h.Delivered

@@ -77,7 +77,7 @@ func TestMetricsPage(t *testing.T) {
 	current, err := os.ReadFile(path)
 	require.NoError(t, err)
 	rows := map[string]string{} // by section
-	for _, d := range newMetrics().Definitions() {
+	for _, d := range newMetrics(nil).Definitions() {
 		rows[string(d.Section)] += fmt.Sprintf("| `%s` | %s | %s |\n", d.Name, d.Kind, d.Help)
 	}
 

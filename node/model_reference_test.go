@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"math"
 	"net/http"
 	"slices"
 	"strconv"
@@ -28,6 +29,9 @@ const (
 
 // step numbers the writes of a run from 1. A context is the step up to which a read has seen a key.
 type step int
+
+// anyStep is the condition "exists": it accepts a value that was written at any step.
+const anyStep step = math.MaxInt
 
 // modelWrite is a PUT, PATCH or DELETE.
 type modelWrite struct {
@@ -147,6 +151,16 @@ func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
 	return http.StatusOK
 }
 
+// restore gives a key that has no value the saved versions.
+func (b *modelBucket) restore(name string, saved []modelVersion, at step, now time.Time) {
+	if len(b.key(name, now).versions) > 0 {
+		return
+	}
+	for _, v := range saved {
+		b.write(name, modelWrite{method: http.MethodPut, value: v.modelValue, context: new(step)}, at, now, v.expires)
+	}
+}
+
 // modelOperation is an operation of a transaction. The method GET stands for a get or a check.
 type modelOperation struct {
 	bucket *modelBucket
@@ -200,7 +214,7 @@ func (k *modelKey) writeDocument(w modelWrite, at step, expires time.Time) int {
 
 	var next *modelField
 	switch {
-	case w.method == http.MethodPatch && hasUnknownOperator(object):
+	case w.method == http.MethodPatch && (hasUnknownOperator(object) || hasBounds(object)):
 		return http.StatusBadRequest
 	case w.method == http.MethodPatch:
 		next, ok = k.document.patch(object, at)
@@ -258,22 +272,36 @@ func (f *modelField) assign(value any, at step) *modelField {
 	return object
 }
 
-// hasUnknownOperator reports whether a patch has an empty name, or one that begins with a single "$"
-// and is not an addition.
-func hasUnknownOperator(patch map[string]any) bool {
-	for name, change := range patch {
-		isOperator := name == "" || name[0] == '$' && !strings.HasPrefix(name, "$$")
-		if isOperator {
-			return name != "$add" || len(patch) > 1
-		}
-		if nested, isObject := change.(map[string]any); isObject && hasUnknownOperator(nested) {
+// anyNestedObject reports whether an object below the top level of a patch matches.
+func anyNestedObject(patch map[string]any, matches func(map[string]any) bool) bool {
+	for _, change := range patch {
+		if nested, isObject := change.(map[string]any); isObject && (matches(nested) || anyNestedObject(nested, matches)) {
 			return true
 		}
 	}
 	return false
 }
 
-// patch applies RFC 7396 and $add. It fails if there is no integer to add to.
+// hasUnknownOperator reports whether a patch has an object without "$add" that consists of numbers whose
+// names are empty, or "$" and a word.
+func hasUnknownOperator(patch map[string]any) bool {
+	return anyNestedObject(patch, func(object map[string]any) bool {
+		for name, value := range object {
+			_, isNumber := value.(json.Number)
+			isOperator := name == "" || name[0] == '$' && !strings.HasPrefix(name, "$$")
+			if !isNumber || !isOperator {
+				return false
+			}
+		}
+		return len(object) > 0 && object["$add"] == nil
+	})
+}
+
+func hasBounds(patch map[string]any) bool {
+	return anyNestedObject(patch, func(object map[string]any) bool { return object["$min"] != nil || object["$max"] != nil })
+}
+
+// patch applies RFC 7396 and $add. It fails if there is no integer to add to, or the sum is out of bounds.
 func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 	changes, isObject := patch.(map[string]any)
 	if patch == nil {
@@ -282,12 +310,11 @@ func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 	if !isObject {
 		return f.assign(patch, at), true
 	}
-	if amount, adds := changes["$add"].(json.Number); adds && len(changes) == 1 {
-		return f.add(amount, at)
+	if changes["$add"] != nil {
+		return f.add(changes, at)
 	}
 	object := f.asObject(at)
 	for name, change := range changes {
-		name = strings.TrimPrefix(name, "$")
 		object.fields[name], ok = object.fields[name].patch(change, at)
 		if !ok {
 			return nil, false
@@ -299,7 +326,7 @@ func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 	return object, true
 }
 
-func (f *modelField) add(amount json.Number, at step) (_ *modelField, ok bool) {
+func (f *modelField) add(addition map[string]any, at step) (_ *modelField, ok bool) {
 	if f == nil {
 		f = &modelField{value: json.Number("0")}
 	}
@@ -308,7 +335,18 @@ func (f *modelField) add(amount json.Number, at step) (_ *modelField, ok bool) {
 	if err != nil {
 		return nil, false
 	}
-	n, _ := amount.Int64()
+	operand := func(name string) (int64, bool) {
+		text, _ := addition[name].(json.Number)
+		n, err := text.Int64()
+		return n, err == nil
+	}
+	n, _ := operand("$add")
+	if lowest, isSet := operand("$min"); isSet && present+n < lowest {
+		return nil, false
+	}
+	if highest, isSet := operand("$max"); isSet && present+n > highest {
+		return nil, false
+	}
 	return &modelField{value: json.Number(strconv.FormatInt(present+n, 10)), set: f.set, added: at}, true
 }
 

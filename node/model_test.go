@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,7 +36,8 @@ import (
 // node lags, restarts, has a wrong clock, loses its leadership or is removed. Some seeds have two
 // regions, and some of those use the level local within one of them. Every response must match the
 // model in model_reference_test.go. Add new features of the data API to both files. The requests to
-// a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go.
+// a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go,
+// and restores under traffic in model_restore_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -76,10 +78,19 @@ const (
 	clockIsFarOff   // by an hour; any value with a TTL would be within the tolerance, so none has one
 	leaderIsDeposed // in the middle of a write
 	memberIsRemoved // with writes that only it has; by an operator, or automatically
+	majorityIsLost  // after all replicas have all writes; the cluster is rebuilt
 )
 
 // modelFaults has the fault of each seed, modulo its length.
 var modelFaults = []modelFault{replicaLags, replicaRestarts, clockIsOff, clockIsFarOff, replicaLags, replicaRestarts, leaderIsDeposed, memberIsRemoved}
+
+// faultOf returns the fault of a seed. Two of every 40 seeds lose a majority.
+func faultOf(seed uint64) modelFault {
+	if seed%40 == 12 || seed%40 == 36 {
+		return majorityIsLost
+	}
+	return modelFaults[seed%uint64(len(modelFaults))]
+}
 
 // modelRegions is the region layout of a run.
 type modelRegions int
@@ -119,7 +130,8 @@ type modelRun struct {
 	clients    map[*simHost]*client.Client
 	buckets    []*modelBucket
 	table      *tableRun
-	through    []*simHost // the nodes that receive requests, while they are up
+	through    []*simHost  // the nodes that receive requests, while they are up
+	noMajority atomic.Bool // watchers get errors meanwhile
 
 	step       step
 	reads      map[modelName][]modelRead
@@ -152,7 +164,7 @@ func newModelRun(t *testing.T, s *simulation, seed uint64) *modelRun {
 		s:          s,
 		seed:       seed,
 		random:     rand.New(rand.NewPCG(seed, 0)),
-		fault:      modelFaults[seed%uint64(len(modelFaults))],
+		fault:      faultOf(seed),
 		regions:    regionsOf(seed),
 		autoRemove: seed%16 == 7,
 		clients:    map[*simHost]*client.Client{},
@@ -175,6 +187,8 @@ func (r *modelRun) run() {
 			r.deposeLeader()
 		case r.fault == memberIsRemoved && i == modelRequests/2:
 			r.removeMember()
+		case r.fault == majorityIsLost && i == modelRequests/2:
+			r.loseMajority()
 		}
 		if r.fault != clockIsFarOff && r.random.IntN(50) == 0 {
 			time.Sleep(5 * time.Second) // values expire, and tombstones are collected
@@ -197,6 +211,7 @@ func (r *modelRun) run() {
 	r.table.checkScan()
 	checkWatcher()
 	r.checkTransfers()
+	r.checkRestoresUnderTraffic()
 	r.checkDrop(watched)
 	r.checkTransactions()
 }
@@ -468,7 +483,7 @@ func (r *modelRun) startFault() {
 		r.s.delayPeers(r.faulty.name, pick[time.Duration](r.random, 2, 5, 20)*time.Millisecond)
 		r.notef("%s lags", r.faulty.name)
 		return
-	case replicaRestarts, leaderIsDeposed, memberIsRemoved:
+	case replicaRestarts, leaderIsDeposed, memberIsRemoved, majorityIsLost:
 		return
 	case clockIsOff:
 		r.skew = pick[time.Duration](r.random, -2, 2) * time.Second
@@ -593,6 +608,17 @@ func (r *modelRun) removeMember() {
 			r.failf("%q has %d recovered values, want 1", key, len(recovered.Values))
 		}
 	}
+}
+
+// loseMajority wipes two of the three or four nodes, and rebuilds the cluster.
+func (r *modelRun) loseMajority() {
+	r.do("wait 1s") // until all replicas have all writes
+	r.noMajority.Store(true)
+	defer r.noMajority.Store(false)
+	r.do("wipe n2 n3")
+	r.do("wait 25s")
+	apiOf(r.t, r.s).rebuild("n2")
+	r.do("wait 5s") // until the watcher has reconnected
 }
 
 // avoidExpiry waits until no value in the bucket expires within margin of now, on any node's clock.
@@ -724,6 +750,8 @@ func (r *modelRun) randomWrite(bucket *modelBucket, key string) (w modelWrite, t
 		return withContext(w, read.seen), read.token
 	case choice == 4:
 		return withContext(w, 0), client.NoContext
+	case choice == 5 && bucket.isLinearizable():
+		return withContext(w, anyStep), client.Exists
 	}
 	return w, ""
 }
@@ -755,6 +783,8 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 		request.Header.Set("Rondo-Context", token)
 	case token == client.NoContext:
 		request.Header.Set("If-None-Match", "*")
+	case token == client.Exists:
+		request.Header.Set("If-Match", "*")
 	default:
 		request.Header.Set("If-Match", pick(r.random, `"`, `W/"`)+token+`"`)
 	}
@@ -979,7 +1009,9 @@ func (r *modelRun) watch(bucket *modelBucket) (check func()) {
 	var failures error
 	watching.Go(func() {
 		for object, err := range c.Watch(ctx, string(bucket.kind), "") {
-			failures = errors.Join(failures, err)
+			if !r.noMajority.Load() {
+				failures = errors.Join(failures, err)
+			}
 			if err == nil {
 				view[string(object.Key)] = object.Values
 			}
@@ -998,7 +1030,7 @@ func (r *modelRun) watch(bucket *modelBucket) (check func()) {
 			values := view[key]
 			// After a reset the watcher has the key from a listing, and is not notified if only
 			// some of its siblings expire.
-			mayReset := r.fault == replicaRestarts || r.fault == memberIsRemoved
+			mayReset := r.fault == replicaRestarts || r.fault == memberIsRemoved || r.fault == majorityIsLost
 			if mayReset && len(bucket.key(key, time.Now()).versions) > 0 {
 				values = slices.DeleteFunc(values, func(v api.Value) bool { return !v.Expires.IsZero() && v.Expires.Before(time.Now()) })
 			}

@@ -95,8 +95,8 @@ func (r *modelRun) transact(model []modelOperation, operations []api.TxnOperatio
 		request.Query.Set("return", "value")
 	}
 	idempotent := writes && r.random.IntN(2) == 0
-	if idempotent {
-		request.Header.Set("Idempotency-Key", uuidAt(time.Now()))
+	if idempotent { // a rejected transaction leaves its key free for the next one
+		request.Header.Set("Idempotency-Key", "order "+strconv.Itoa(len(r.txnReplays)))
 	}
 
 	name, c := r.node()
@@ -182,5 +182,11 @@ func (r *modelRun) replayTransaction() {
 	status := r.send(first.request, &again)
 	if status != http.StatusOK || !again.Replayed || again.Revision != first.revision {
 		r.failf("got status %d and %s, want a replay with the revision %s", status, again.Raw, first.revision)
+	}
+
+	other := first.request
+	other.Body = api.AppendTxn(nil, []api.TxnOperation{{Action: api.TxnDelete, Bucket: string(linearizableBucket), Key: "another key"}})
+	if status := r.send(other, &again); status != http.StatusBadRequest {
+		r.failf("got status %d for another body with the same idempotency key, want 400", status)
 	}
 }

@@ -62,7 +62,13 @@ func randomObject(random *rand.Rand, isPatch bool, depth int) map[string]any {
 		name := pick(random, modelFieldNames[:2+random.IntN(len(modelFieldNames)-1)]...)
 		switch choice := random.IntN(10); {
 		case choice < 4 && isPatch:
-			object[name] = map[string]any{"$add": random.IntN(19) - 9}
+			amount := random.IntN(19) - 9
+			addition := map[string]any{"$add": amount}
+			if choice == 0 && amount%2 == 0 {
+				addition["$min"] = -2
+				addition["$max"] = 4
+			}
+			object[name] = addition
 		case choice < 6 && depth > 0:
 			object[name] = randomObject(random, isPatch, depth-1)
 		default:

@@ -25,6 +25,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -36,6 +37,7 @@ import (
 type Node struct {
 	config Config
 	log    *slog.Logger
+	names  *nodename.Directory
 	failed chan error
 	secret *secret.Secret         // the cluster secret; nil if there is none
 	https  *port.CertificateFiles // from --http-cert; nil if derived from the secret
@@ -60,9 +62,11 @@ func New(config Config, logger *slog.Logger) (*Node, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
 	}
+	names := new(nodename.Directory)
 	n := &Node{
+		names:  names,
 		config: config,
-		log:    logger,
+		log:    names.Logger(logger),
 		failed: make(chan error, 1),
 		done:   make(chan struct{}),
 	}
@@ -87,9 +91,9 @@ func explainReadOnly(err error) error {
 func explainInUse(err error) error {
 	switch {
 	case errors.Is(err, storage.ErrLocked):
-		return fmt.Errorf("%w; stop that process, or give this node its own --data", err)
+		return fmt.Errorf("%w; stop that process, or give this node its own --data (RONDO_DATA)", err)
 	case strings.Contains(err.Error(), "address already in use"): // memberlist does not wrap errors
-		return fmt.Errorf("%w; stop the process that listens there, or choose another address with --http, --peer or --gossip", err)
+		return fmt.Errorf("%w; stop the process that listens there, or choose another address with --http, --peer or --gossip (RONDO_HTTP, RONDO_PEER, RONDO_GOSSIP)", err)
 	}
 	return err
 }
@@ -98,6 +102,8 @@ func explainInUse(err error) error {
 // though it may still be waiting for its ring (see Ready). After an error, everything it had opened
 // is closed again.
 func (n *Node) Open() (err error) {
+	n.log.Info("starting Rondo", "version", Version(), "name", n.config.Name)
+
 	// This comes first because a missing secret file is created, possibly in the data directory.
 	if err := CheckDataFormat(n.config.Data); err != nil {
 		close(n.done)

@@ -62,7 +62,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	if err := in.buildPeerTransport(peerListener, handler, identity); err != nil {
 		return fmt.Errorf("set up replica protocol: %w", err)
 	}
-	nodeMetrics := newMetrics()
+	nodeMetrics := newMetrics(in.names)
 	transport := countingTransport{client: in.client, metrics: nodeMetrics}
 	in.buildRPC(fencingTransport{next: transport, node: in})
 	in.pauses = pause.New(in.rpc, in.nodesToQuery)
@@ -107,6 +107,7 @@ func (in *instance) buildPeerTransport(peerListener net.Listener, handler *peerH
 	in.starts = &startRecords{store: in.store, log: in.log, known: addr}
 	peerConfig := applyConfigHook(in.config.machine, peer.Config{
 		Starts:   in.starts,
+		Names:    in.names,
 		Cluster:  in.config.Cluster,
 		Self:     in.store.NodeID(),
 		Listener: peerListener,
@@ -143,6 +144,7 @@ func (in *instance) buildRPC(transport rpc.Transport) {
 	in.rpc = rpc.NewMux(in.store.NodeID(), applyConfigHook(in.config.machine, transport))
 	advice.ServeSamples(in.rpc, &in.samples)
 	confirmStartMethod.Handle(in.rpc, handleConfirmStart)
+	healthReportMethod.Handle(in.rpc, in.handleHealthReport)
 }
 
 func (in *instance) buildMembership(identity *secret.Identity) error {
@@ -153,32 +155,35 @@ func (in *instance) buildMembership(identity *secret.Identity) error {
 		hasData = true
 	}
 	gossipConfig := gossip.Config{
-		Self:        in.store.NodeID(),
-		Name:        in.config.Name,
-		Region:      in.config.Region,
-		Zone:        in.config.Zone,
-		Cluster:     in.config.Cluster,
-		Version:     Version(),
-		HTTPAddr:    in.advertised.http,
-		PeerAddr:    in.advertised.peer,
-		Bind:        in.config.Gossip,
-		Advertise:   in.advertised.gossip,
-		Join:        in.config.Join,
-		Founders:    in.config.Founders,
-		IgnoreRings: in.config.IgnoreRings,
-		HasData:     hasData,
-		Partitions:  in.config.Partitions,
-		Weight:      in.config.Weight,
-		Meta:        in.store,
-		RPC:         in.rpc,
-		Logger:      in.log,
-		Rand:        newRand(),
-		Prepare:     in.prepareLayout,
-		AutoJoin:    in.config.AutoJoin == "true",
-		LostData:    in.store.DataLossID() != "",
-		AcceptLoss:  in.lossAccepted,
-		Protocol:    peer.AnnouncedProtocolVersion(),
-		LeaveRing:   in.store.ResetOnNextOpen,
+		Self:       in.store.NodeID(),
+		Name:       in.config.Name,
+		Region:     in.config.Region,
+		Zone:       in.config.Zone,
+		Cluster:    in.config.Cluster,
+		Version:    Version(),
+		HTTPAddr:   in.advertised.http,
+		PeerAddr:   in.advertised.peer,
+		Bind:       in.config.Gossip,
+		Advertise:  in.advertised.gossip,
+		Join:       in.config.Join,
+		Founders:   in.config.Founders,
+		HasData:    hasData,
+		Partitions: in.config.Partitions,
+		Weight:     in.config.Weight,
+		Meta:       in.store,
+		Names:      in.names,
+		RPC:        in.rpc,
+		Logger:     in.log,
+		Rand:       newRand(),
+		Prepare:    in.prepareLayout,
+		AutoJoin:   in.config.AutoJoin == "true",
+		LostData:   in.store.DataLossID() != "",
+		AcceptLoss: in.lossAccepted,
+		Protocol:   peer.AnnouncedProtocolVersion(),
+		LeaveRing:  in.store.ResetOnNextOpen,
+		Security:   in.config.securitySummary(),
+
+		UnreachableFor: in.client.UnreachableFor,
 		NotJoinedReason: func() string {
 			if in.topology == nil {
 				return ""
@@ -265,7 +270,7 @@ func (in *instance) buildWatchers(peers watch.Peers) {
 
 func (in *instance) buildProvisioner() {
 	if in.config.provisioning.HasUsers() && in.config.anonymousAccess() == auth.Admin {
-		in.log.Warn("users are provisioned, but requests without a password have full access: see --secret-file, --insecure and --anonymous")
+		in.log.Warn("users are provisioned, but requests without a password have full access: see --secret-file, --insecure and --anonymous (RONDO_SECRET_FILE, RONDO_INSECURE, RONDO_ANONYMOUS)")
 	}
 	in.provisioner = provision.New(provision.Config{
 		Spec:       &in.config.provisioning,
@@ -390,7 +395,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		TrustedProxies:       in.config.TrustedProxies,
 		Certificate:          in.httpsCertificateSource(names),
 		CACertificates:       caCertificates,
-		HTTPSOnly:            !in.config.AcceptsUnauthenticated() && !in.config.PlainHTTP,
+		HTTPSOnly:            !in.config.acceptsPlainHTTP(),
 		// Half of the file descriptors are left for connections between nodes.
 		MaxConnections: min(maxClients, handles/2),
 	})

@@ -55,7 +55,7 @@ func lossIDValue(field *string) settingValue {
 		}
 		id, err := hex.DecodeString(text)
 		if err != nil || len(id) != idBytes {
-			return fmt.Errorf("%q is not a loss ID: omit the flag; if \"rondo status\" shows a loss, use rondo accept-loss ID", text)
+			return fmt.Errorf(`%q is not a loss ID: omit the setting; if GET /v1/node lists a loss, use POST /v1/node {"accept_loss":"ID"} (rondo accept-loss ID)`, text)
 		}
 		return nil
 	})
@@ -101,14 +101,6 @@ func listValue(field *[]string, validators ...func(string) error) settingValue {
 		},
 		get: func() string { return strings.Join(*field, ",") },
 	}
-}
-
-// checkRingID rejects anything but the ID of a ring.
-func checkRingID(id string) error {
-	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
-		return fmt.Errorf("%q: use the 16 hexadecimal digits that /readyz shows", id)
-	}
-	return nil
 }
 
 // checkHostName rejects a name with a scheme, a port or a wildcard.
@@ -234,10 +226,21 @@ func sizeValue(field *int64) settingValue {
 var sizeUnits = []struct {
 	suffix string
 	bytes  int64
-}{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}, {"", 1}}
+}{
+	{"TiB", 1 << 40},
+	{"TB", 1e12},
+	{"GiB", 1 << 30},
+	{"GB", 1e9},
+	{"MiB", 1 << 20},
+	{"MB", 1e6},
+	{"KiB", 1 << 10},
+	{"kB", 1e3},
+	{"KB", 1e3},
+	{"", 1},
+}
 
 // ParseSize parses a positive number of bytes with an optional unit, such as 4096, 64KiB, 4MiB or
-// 1GiB, up to 1 PiB. It returns 0 for "auto".
+// 1GB (10^9 bytes), up to 1 PiB. It returns 0 for "auto".
 func ParseSize(text string) (int64, error) {
 	const maxSize = 1 << 50
 	if text == "auto" {
@@ -254,7 +257,7 @@ func ParseSize(text string) (int64, error) {
 		}
 		return n * unit.bytes, nil
 	}
-	return 0, fmt.Errorf("%q is not a size: use bytes, or KiB, MiB, GiB, as in 4MiB", text)
+	return 0, fmt.Errorf("%q is not a size: use a whole number of bytes, kB, MB, GB, KiB, MiB or GiB, as in 4MiB", text)
 }
 
 // formatSize is the inverse of ParseSize. It uses the largest unit that is exact.

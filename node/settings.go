@@ -12,6 +12,7 @@ import (
 // variable RONDO_NAME, or the key Name in the configuration file.
 type Setting struct {
 	Name        string
+	Group       string // its section of "rondo serve --help"
 	Placeholder string // stands for the value in help texts, such as FILE; "" for a boolean
 	Default     string // in the syntax of the flag; "" if there is none
 	Help        string // shown by "rondo serve --help" and in docs/settings.md
@@ -36,6 +37,7 @@ func (c *Config) settings() []Setting {
 	return []Setting{
 		{
 			Name:        "data",
+			Group:       "Node",
 			Placeholder: "DIR",
 			Default:     "./data",
 			Help:        "directory for the node's identity and data; only one process can use it at a time",
@@ -43,12 +45,14 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "name",
+			Group:       "Node",
 			Placeholder: "NAME",
 			Help:        "name of the node (default: the host name); the node's identity is the ID stored in --data",
 			value:       stringValue(&c.Name),
 		},
 		{
 			Name:        "cluster",
+			Group:       "Node",
 			Placeholder: "NAME",
 			Default:     "rondo",
 			Help:        "cluster name; nodes with different cluster names never join each other",
@@ -56,6 +60,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "http",
+			Group:       "Network",
 			Placeholder: "HOST:PORT",
 			Default:     "127.0.0.1:7070",
 			Help:        "listen address of the client and operator API",
@@ -63,42 +68,49 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "http-names",
+			Group:       "Network",
 			Placeholder: "NAME,…",
 			Help:        "additional host names and IP addresses of the API and its certificate, such as that of a proxy or load balancer; .example.com matches all subdomains",
 			value:       listValue(&c.HTTPNames, checkHostName),
 		},
 		{
 			Name:        "http-cert",
+			Group:       "Security",
 			Placeholder: "FILE",
 			Help:        "TLS certificate for HTTPS, in PEM format; reloaded when the file changes (default: derived from the cluster secret)",
 			value:       stringValue(&c.HTTPCert),
 		},
 		{
 			Name:        "http-key",
+			Group:       "Security",
 			Placeholder: "FILE",
 			Help:        "private key of --http-cert, in PEM format",
 			value:       stringValue(&c.HTTPKey),
 		},
 		{
 			Name:    "plain-http",
+			Group:   "Security",
 			Default: "false",
 			Help:    "accept unencrypted HTTP from other machines, such as a proxy that terminates TLS; always allowed if there is no cluster secret",
 			value:   boolValue(&c.PlainHTTP),
 		},
 		{
 			Name:        "cors-origins",
+			Group:       "Network",
 			Placeholder: "ORIGIN,…",
 			Help:        "origins of the web pages that may use the API from a browser (CORS), such as https://app.example.com; no wildcards",
 			value:       listValue(&c.CORSOrigins, httpapi.CheckCORSOrigin),
 		},
 		{
 			Name:        "trusted-proxies",
+			Group:       "Network",
 			Placeholder: "CIDR,…",
 			Help:        "addresses or networks of the reverse proxies whose X-Forwarded-For header names the client in logs, such as 10.0.1.0/24",
 			value:       networksValue(&c.TrustedProxies),
 		},
 		{
 			Name:        "peer",
+			Group:       "Network",
 			Placeholder: "HOST:PORT",
 			Default:     "127.0.0.1:7071",
 			Help:        "listen address for replication traffic between nodes (TCP)",
@@ -106,6 +118,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "gossip",
+			Group:       "Network",
 			Placeholder: "HOST:PORT",
 			Default:     "127.0.0.1:7072",
 			Help:        "listen address for membership gossip (TCP and UDP)",
@@ -113,24 +126,28 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "advertise",
+			Group:       "Network",
 			Placeholder: "HOST[:PORTS]",
 			Help:        "address at which other nodes reach this one (default: the listen address); with port mapping, add the HTTP, peer and gossip ports: HOST:17070,17071,17072",
 			value:       stringValue(&c.Advertise),
 		},
 		{
 			Name:        "join",
+			Group:       "Membership",
 			Placeholder: "HOST:PORT,…",
 			Help:        "gossip addresses of seed nodes; a DNS name stands for all its addresses; the node retries until it reaches them",
 			value:       listValue(&c.Join),
 		},
 		{
 			Name:        "founders",
+			Group:       "Membership",
 			Placeholder: "NAME,…",
 			Help:        "names of the nodes that bootstrap a new cluster, all together; use the same list on every node, and keep it when you add nodes (default: none with --join, otherwise this node)",
 			value:       listValue(&c.Founders),
 		},
 		{
 			Name:        "region",
+			Group:       "Node",
 			Placeholder: "REGION",
 			Default:     ring.DefaultRegion,
 			Help:        "data center of the node; each region stores n replicas of every key; cannot be changed after the node has joined",
@@ -138,12 +155,14 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "zone",
+			Group:       "Node",
 			Placeholder: "ZONE",
 			Help:        "failure domain within the region, such as a rack or availability zone; replicas are spread over zones",
 			value:       stringValue(&c.Zone),
 		},
 		{
 			Name:        "weight",
+			Group:       "Node",
 			Placeholder: "N",
 			Default:     "1",
 			Help:        "share of the partitions relative to other nodes; applies when the node joins",
@@ -151,18 +170,21 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "secret-file",
+			Group:       "Security",
 			Placeholder: "FILE",
 			Help:        "file with the cluster secret, which enables TLS and authentication; must be the same on every node; created if missing, and reloaded when it changes",
 			value:       stringValue(&c.SecretFile),
 		},
 		{
 			Name:    "insecure",
+			Group:   "Security",
 			Default: "false",
 			Help:    "accept nodes and clients that do not have the cluster secret; required to listen on a non-loopback address without a secret",
 			value:   boolValue(&c.Insecure),
 		},
 		{
 			Name:        "anonymous",
+			Group:       "Security",
 			Placeholder: "ACCESS",
 			Default:     "auto",
 			Help:        "access of unauthenticated requests to all keys: none, read, write, or admin for full access (auto: admin without a cluster secret or with --insecure, otherwise none)",
@@ -170,24 +192,28 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "admin-password-file",
+			Group:       "Security",
 			Placeholder: "FILE",
 			Help:        "file with the first password of the user admin, as from \"openssl rand -hex 32\"; applied once per cluster",
 			value:       stringValue(&c.AdminPasswordFile),
 		},
 		{
 			Name:        "provision-file",
+			Group:       "Security",
 			Placeholder: "FILE",
 			Help:        "YAML file with buckets, users and grants to create before the node is ready; each is applied once per cluster, and nothing is removed",
 			value:       stringValue(&c.ProvisionFile),
 		},
 		{
 			Name:    "encrypted-disks",
+			Group:   "Security",
 			Default: "false",
 			Help:    "declare that the data directories of all nodes are on encrypted disks, so that DynamoDB tables may ask for encryption; Rondo neither encrypts them nor checks this",
 			value:   boolValue(&c.EncryptedDisks),
 		},
 		{
 			Name:        "partitions",
+			Group:       "Membership",
 			Placeholder: "N",
 			Default:     "256",
 			Help:        "number of partitions, a power of two; fixed when the cluster is created",
@@ -195,6 +221,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "max-value",
+			Group:       "Storage",
 			Placeholder: "SIZE",
 			Default:     "16MiB",
 			Help:        "maximum size of a value, up to 32MiB",
@@ -202,6 +229,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "cache",
+			Group:       "Storage",
 			Placeholder: "SIZE",
 			Default:     "auto",
 			Help:        "maximum size of the object cache; with large data sets, table indexes use up to four times as much memory (auto: an eighth of the memory of the machine or container)",
@@ -209,6 +237,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "reserve",
+			Group:       "Storage",
 			Placeholder: "SIZE",
 			Default:     "auto",
 			Help:        "free disk space below which client writes are rejected (auto: 64MiB plus 5% of the volume, at most a quarter of the volume)",
@@ -216,6 +245,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "hint-limit",
+			Group:       "Storage",
 			Placeholder: "SIZE",
 			Default:     "auto",
 			Help:        "maximum size of the hints stored for one unavailable node (auto: 1GiB or 10% of the volume, whichever is less)",
@@ -223,6 +253,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "auto-join",
+			Group:       "Membership",
 			Placeholder: "BOOL",
 			Default:     "true",
 			Help:        "whether a new node that finds an existing ring through --join becomes a member automatically: true or false",
@@ -230,6 +261,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "auto-replace",
+			Group:       "Membership",
 			Placeholder: "TIME",
 			Default:     "60s",
 			Help:        "how long a member must be dead before a new node with the same name replaces it automatically; off disables this",
@@ -237,6 +269,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "auto-remove",
+			Group:       "Membership",
 			Placeholder: "TIME",
 			Default:     "1h",
 			Help:        "how long a member must be dead before it is removed and its data re-replicated, if that is safe; the longest time of any live member applies, and off on any of them disables this",
@@ -244,6 +277,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "repair",
+			Group:       "Storage",
 			Placeholder: "TASKS",
 			Default:     "all",
 			Help:        "background repair tasks to run: all, none, or a list of anti-entropy, hints, gc and scrub",
@@ -251,49 +285,71 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "backup-to",
+			Group:       "Backup",
 			Placeholder: "URL",
 			Help:        "location of the cluster's own backups: s3://bucket/path, or a directory that all nodes share",
 			value:       stringValue(&c.BackupTo),
 		},
 		{
 			Name:        "backup-interval",
+			Group:       "Backup",
 			Placeholder: "TIME",
 			Default:     "off",
-			Help:        "back up at every multiple of this time in UTC, so 24h means at midnight; off backs up only on request",
+			Help:        "time between scheduled backups, such as 24h; off backs up only on request",
 			value:       durationValue(&c.BackupInterval, time.Second),
 		},
 		{
+			Name:        "backup-time",
+			Group:       "Backup",
+			Placeholder: "HH:MM",
+			Help:        "time of day in UTC from which --backup-interval counts; that must divide a day or be a number of days (default: midnight)",
+			value:       stringValue(&c.BackupTime),
+		},
+		{
 			Name:    "backup-consistent",
+			Group:   "Backup",
 			Default: "false",
-			Help:    "pause all writes during scheduled backups, so that they contain no partial transaction",
+			Help:    "pause writes to linearizable buckets while scheduled backups read them, so that backups contain no partial transaction",
 			value:   boolValue(&c.BackupConsistent),
 		},
 		{
+			Name:        "backup-max-pause",
+			Group:       "Backup",
+			Placeholder: "TIME",
+			Help:        "how long --backup-consistent may pause writes; then the backup fails, and an ordinary one follows (default: 30s)",
+			value:       stringValue(&c.BackupMaxPause),
+		},
+		{
 			Name:        "backup-keep",
+			Group:       "Backup",
 			Placeholder: "RULES",
-			Help:        "retention of backups; 24h,7d,12w keeps the newest of each of the last 24 hours, 7 days and 12 weeks (default: keep all)",
+			Help:        "retention of backups; 7d,12w keeps the newest of each of the last 7 days and 12 weeks, and all of the last 48 hours (default: keep all)",
 			value:       listValue(&c.BackupKeep),
 		},
 		{
 			Name:    "backup-users",
+			Group:   "Backup",
 			Default: "false",
 			Help:    "include the users and their password hashes in backups",
 			value:   boolValue(&c.BackupUsers),
 		},
 		{
 			Name:        "backup-encrypt-to",
+			Group:       "Backup",
 			Placeholder: "KEY,…",
 			Help:        "encrypt backups to these age public keys",
 			value:       listValue(&c.BackupEncryptTo),
 		},
 		{
 			Name:        "backup-identity-file",
+			Group:       "Backup",
 			Placeholder: "FILE",
 			Help:        "file with the age private key that decrypts backups; needs to exist only during a restore",
 			value:       stringValue(&c.BackupIdentityFile),
 		},
 		{
 			Name:        "drain-delay",
+			Group:       "Node",
 			Placeholder: "TIME",
 			Default:     "5s",
 			Help:        "how long the node keeps serving after SIGTERM while /readyz returns 503; off shuts down immediately",
@@ -301,18 +357,14 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "accept-loss",
+			Group:       "Recovery",
 			Placeholder: "ID",
 			Help:        "accept the data loss with this ID, which \"rondo status\" and the log show: the node gives up what no other replica has, and counts in read quorums again",
 			value:       lossIDValue(&c.AcceptLoss),
 		},
 		{
-			Name:        "ignore-rings",
-			Placeholder: "ID,…",
-			Help:        "keep this node's ring in service although one of these rings supersedes it; /readyz shows the ID",
-			value:       listValue(&c.IgnoreRings, checkRingID),
-		},
-		{
 			Name:        "pipelines",
+			Group:       "Network",
 			Placeholder: "MODE",
 			Default:     "direct",
 			Help:        "where clients may send many requests over one upgraded connection, as the Go client does: direct (not through HTTP proxies), proxied (also through HTTP proxies, whose rules and logs do not see these requests), or off",
@@ -320,6 +372,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "audit",
+			Group:       "Logging",
 			Placeholder: "LEVEL",
 			Default:     "changes",
 			Help:        "requests to record in the audit log, with their user: none, changes (to the ring, buckets and users, deletes by prefix, exports, imports, and denied requests), writes (changes, and writes of keys), or all",
@@ -327,6 +380,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "slow",
+			Group:       "Logging",
 			Placeholder: "TIME",
 			Default:     "off",
 			Help:        "slow request log: log requests that take longer than this, with the latency of each replica; at most ten per second",
@@ -334,6 +388,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "log-level",
+			Group:       "Logging",
 			Placeholder: "LEVEL",
 			Default:     "info",
 			Help:        "minimum log level: debug, info, warn or error",
@@ -341,6 +396,7 @@ func (c *Config) settings() []Setting {
 		},
 		{
 			Name:        "log-format",
+			Group:       "Logging",
 			Placeholder: "FORMAT",
 			Default:     "text",
 			Help:        "log format: text or json",

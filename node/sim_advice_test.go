@@ -218,7 +218,7 @@ func TestAdviceMatchesTheTruth(t *testing.T) {
 			require.NoError(tt.t, tt.s.awaitConverged(time.Minute))
 			tt.watchArrival(0, 2, sent)
 			tt.read(noTick)
-			assert.Contains(tt.t, tt.callPath("n1", http.MethodGet, "/metrics", "").Body, `rondo_lagging_peer_seconds{name="n3"`, "the metrics of n1 do not name the node that lags")
+			assert.Contains(tt.t, tt.callPath("n1", http.MethodGet, "/metrics", "").Body, `rondo_lagging_peer_seconds{peer="n3"`, "the metrics of n1 do not name the node that lags")
 		}},
 	}
 	for _, state := range states {

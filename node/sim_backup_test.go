@@ -57,7 +57,11 @@ func (b *backupTest) backUpTo(location *simLocation) (*backup.Backup, map[string
 	require.NoError(b.t, err)
 	values := map[string][]api.Value{}
 	for _, keyRange := range reader.RangesOfBucket("") {
-		objects, err := reader.ReadRange(b.t.Context(), keyRange)
+		var objects []api.Object
+		err := reader.ForEachBatch(b.t.Context(), keyRange, func(batch []api.Object) error {
+			objects = append(objects, batch...)
+			return nil
+		})
 		require.NoError(b.t, err)
 		for _, object := range objects {
 			name := object.Bucket + "/" + string(object.Key)

@@ -87,11 +87,15 @@ type simulation struct {
 	// reopened, but have no disk faults or crashes.
 	realFiles bool
 
+	configureNode func(*Config)      // applies to nodes started from now on; may be nil
 	configureJobs func(*jobs.Config) // applies to nodes started from now on; may be nil
 
 	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
 
 	minDistributedSize int // applies to nodes started from now on; 0 = the default
+
+	// normalCaches gives no node a tiny cache, whose misses cost a leader a round trip.
+	normalCaches bool
 
 	adjustTxns func(*simHost, *txn.Config) // applies to nodes started from now on; may be nil
 
@@ -457,8 +461,8 @@ func (s *simulation) open(h *simHost) error {
 		disk.SetCapacity(s.diskSize)
 	}
 	var transport *memnet.Transport
-	n, err := New(Config{
-		Data: h.dir, Name: h.name, Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
+	config := Config{
+		Data: h.dir, Name: h.nodeName(), Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
 		Gossip: h.ip + ":7072", Join: join, Founders: founders, Region: h.region, Zone: h.zone, Weight: h.weight,
 		ProvisionFile: h.provisionFile, AdminPasswordFile: h.adminPasswordFile,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
@@ -472,7 +476,7 @@ func (s *simulation) open(h *simHost) error {
 				case *storage.Config:
 					c.WriteBuffer = 64 << 10
 					c.SlowScan = -1 // no scan is slow in virtual time
-					if seed%2 == 0 {
+					if seed%2 == 0 && !s.normalCaches {
 						c.CacheBytes = 4 << 10 // so that many keys have only their digest cached
 					}
 					if !s.realFiles {
@@ -517,7 +521,11 @@ func (s *simulation) open(h *simHost) error {
 				}
 			},
 		},
-	}, slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{
+	}
+	if s.configureNode != nil {
+		s.configureNode(&config)
+	}
+	n, err := New(config, slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{
 		Level: slog.LevelInfo, ReplaceAttr: s.shortTime,
 	})).With("node", h.name))
 	if err != nil {

@@ -239,6 +239,7 @@ func (a *apiTest) wantFenced(nodes ...string) {
 		status, why := a.readiness(node)
 		require.Equal(a.t, http.StatusServiceUnavailable, status, "/readyz of %s\n%s", node, a.s.log.tail(60))
 		require.Contains(a.t, why, "forced failover", "/readyz of %s\n%s", node, a.s.log.tail(60))
+		require.Equal(a.t, http.StatusServiceUnavailable, a.callPath(node, http.MethodGet, "/readyz?quorum=false", "").Status, "proxies must not fall back to %s", node)
 		for _, path := range []string{"kv/script/k?w=local", "kv/script/k?w=one", "kv/locks/lock"} {
 			r := a.call(node, "PUT", path, "1")
 			assert.Equal(a.t, "not_applied", r.Outcome, "PUT %s through %s", path, node)

@@ -81,9 +81,11 @@ func TestRefoundedRingWithDataStops(t *testing.T) {
 			a.wantNoService(node)
 		}
 		a.wantPage("n1", "/v1/cluster/health", "Unavailable: another ring")
-		a.wantPage("n1", "/readyz", "rondo export --salvage")
+		a.wantPage("n1", "/readyz", "GET /v1/export/BUCKET?salvage=true")
 
 		// Follow the advice.
+		a.wantPage("n1", "/v1/buckets", `"b"`)
+		a.wantPage("n1", "/v1/export/b?salvage=true", "stray")
 		a.wantPage("n1", "/v1/kv/b?salvage=true&values=true", "stray")
 		a.do("crash n1 n2 n3", "wipe n1", "wipe n2", "wipe n3", "wait 70s")
 		a.wantValue("n1", "kv/b/k", "1")
@@ -131,5 +133,84 @@ func TestNodeThatFirstRanAloneStops(t *testing.T) {
 		a.do("start n4", "wait 1s")
 		a.wantNoService("n4")
 		a.wantValue("n1", "kv/b/k", "1")
+	})
+}
+
+func TestProvisionedNodesThatRanAlone(t *testing.T) {
+	race.SkipSlow(t)
+	for name, want := range map[string]string{"with keys": "1", "without keys": keyNotFound} {
+		t.Run(name, func(t *testing.T) {
+			withAPI(t, nil, func(_ *testing.T, a *apiTest) {
+				a.s.founders = []string{"n1", "n2", "n3"}
+				for range a.s.founders {
+					a.s.add()
+				}
+				a.do("heal", "start-alone n1", "start-alone n2", "start-alone n3", "wait 1s")
+				if want != keyNotFound {
+					a.ok("n2", http.MethodPut, "kv/b/k", want)
+				}
+				a.do("drain all")
+				for _, node := range a.s.founders {
+					a.do("provision "+node+" valid", "start "+node, "wait 5s")
+				}
+				a.do("wait 80s", "reconnected")
+				a.awaitMembers("n1", "n2", "n3")
+				for _, node := range a.s.founders {
+					a.wantValue(node, "kv/b/k", want)
+					a.wantPage(node, "/v1/users", "shop")
+				}
+			})
+		})
+	}
+}
+
+func TestEmptyClusterDoesNotStopANodeWithKeys(t *testing.T) {
+	withAPI(t, []string{"cluster 3 spare=1"}, func(_ *testing.T, a *apiTest) {
+		a.reprovision(a.s.hosts[0], firstProvisioning)
+		a.do("split n1 n2 n3 / n4", "start-alone n4", "wait 2s")
+		a.ok("n4", http.MethodPut, "kv/b/k", "1")
+		a.do("drain n4", "heal", "start n4", "wait 10s")
+		a.wantValue("n4", "kv/b/k", "1")
+		a.wantPage("n1", "/v1/cluster/health", "to give up a ring")
+	})
+}
+
+// The four leftovers are even a majority of the earlier cluster.
+func TestLeftoversDoNotStopARestoredCluster(t *testing.T) {
+	race.SkipSlow(t)
+	setup := []string{"backup-location", "deploy join=all eu=3 spare=eu,eu,eu,eu", "start n4 n5 n6 n7", "audit"}
+	withAPI(t, setup, func(_ *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k", "1")
+		a.do("back-up", "found-again", "start n4", "wait 12s")
+		a.wantPage("n4", "/v1/buckets", `"buckets"`)
+		a.do("start n5 n6 n7", "wait 12s", "restore-backup", "wait 12s")
+		a.wantPage("n1", "/v1/cluster/health", "to give up a ring")
+		for _, node := range a.s.founders {
+			a.wantValue(node, "kv/b/k", "1")
+		}
+	})
+}
+
+func TestRestoredClusterSupersededByRunningLeftovers(t *testing.T) {
+	race.SkipSlow(t)
+	setup := []string{"backup-location", "deploy join=all eu=3 spare=eu,eu,eu,eu", "start n4 n5 n6 n7", "audit"}
+	withAPI(t, setup, func(_ *testing.T, a *apiTest) {
+		const settings = `{"consistency":"linearizable"}`
+		a.createBucket("b", settings)
+		a.ok("n1", http.MethodPut, "kv/b/restored", "1")
+		a.do("back-up", "split n1 n2 n3 / n4 n5 n6 n7", "crash n1 n2 n3", "wipe n1 n2 n3", "wait 40s", "restore-backup")
+		a.http.CloseIdleConnections()
+		a.ok("n1", http.MethodPut, "kv/b/later", "2")
+		a.do("heal", "wait 60s")
+		a.wantPage("n1", "/readyz", "is superseded")
+
+		a.wantPage("n1", "/v1/buckets", "linearizable")
+		exported := a.ok("n1", http.MethodGet, "export/b?salvage=true", "").Body
+		a.do("found-again")
+		a.http.CloseIdleConnections()
+		a.createBucket("b", settings)
+		a.ok("n1", http.MethodPost, "import/b", exported)
+		a.wantValue("n2", "kv/b/restored", "1")
+		a.wantValue("n2", "kv/b/later", "2")
 	})
 }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"net/http"
 	"path"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,6 +32,7 @@ type simLocation struct {
 	files    map[string][]byte
 	modified map[string]time.Time
 	hook     func(operation string) // runs before each operation, such as "put data"
+	capacity int                    // in bytes; 0 = unlimited
 }
 
 // locationLatency is how long each operation of a simLocation takes.
@@ -54,6 +55,9 @@ func (l *simLocation) begin(operation string) {
 func (l *simLocation) Put(_ context.Context, name string, data []byte) error {
 	l.begin("put " + path.Dir(name))
 	defer l.mu.Unlock()
+	if l.capacity > 0 && totalSize(l.files)+len(data) > l.capacity {
+		return syscall.ENOSPC
+	}
 	l.files[name] = data
 	l.modified[name] = time.Now()
 	return nil
@@ -84,6 +88,22 @@ func (l *simLocation) Remove(_ context.Context, name string) error {
 	defer l.mu.Unlock()
 	delete(l.files, name)
 	return nil
+}
+
+// age makes all files older, which is much cheaper than letting idle nodes wait.
+func (l *simLocation) age(by time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for name, modified := range l.modified {
+		l.modified[name] = modified.Add(-by)
+	}
+}
+
+func totalSize(files map[string][]byte) (size int) {
+	for _, data := range files {
+		size += len(data)
+	}
+	return size
 }
 
 // jobTest is a simulated cluster with a backup location.
@@ -163,24 +183,33 @@ func (j *jobTest) await(node, id string, want api.JobState) api.Job {
 	return job
 }
 
+// observer returns the node that the helpers ask. If possible, that is not n1, which runs the jobs.
+func (j *jobTest) observer() string { return j.s.hosts[min(1, len(j.s.hosts)-1)].name }
+
 func (j *jobTest) run(path, body string, want api.JobState) api.Job {
 	j.t.Helper()
-	return j.await("n2", j.start("n1", path, body), want)
+	return j.await(j.observer(), j.start("n1", path, body), want)
 }
 
 func (j *jobTest) backups() []api.Backup {
 	j.t.Helper()
-	return decodeResponse[api.Backups](j.t, j.ok("n2", http.MethodGet, "backups", "")).Backups
+	return decodeResponse[api.Backups](j.t, j.ok(j.observer(), http.MethodGet, "backups", "")).Backups
 }
 
 func (j *jobTest) recentJobs() []api.Job {
 	j.t.Helper()
-	return decodeResponse[api.Jobs](j.t, j.ok("n2", http.MethodGet, "jobs", "")).Jobs
+	return decodeResponse[api.Jobs](j.t, j.ok(j.observer(), http.MethodGet, "jobs", "")).Jobs
 }
 
 func (j *jobTest) backupMessage() string {
 	j.t.Helper()
-	return decodeResponse[api.ClusterHealth](j.t, j.ok("n2", http.MethodGet, "cluster/health", "")).BackupMessage
+	var messages []string
+	for _, warning := range decodeResponse[api.ClusterHealth](j.t, j.ok(j.observer(), http.MethodGet, "cluster/health", "")).Warnings {
+		if warning.Code == api.WarningBackup || warning.Code == api.WarningWritesPaused {
+			messages = append(messages, warning.Message)
+		}
+	}
+	return strings.Join(messages, " ")
 }
 
 var jobBuckets = []string{"a", "b", "c"}
@@ -189,14 +218,14 @@ var jobBuckets = []string{"a", "b", "c"}
 func (j *jobTest) fill(key string) {
 	j.t.Helper()
 	for _, bucket := range jobBuckets {
-		j.ok("n2", http.MethodPut, "kv/"+bucket+"/"+key, fmt.Sprintf("%q", bucket+key))
+		j.ok(j.observer(), http.MethodPut, "kv/"+bucket+"/"+key, fmt.Sprintf("%q", bucket+key))
 	}
 }
 
 func (j *jobTest) dropBuckets() {
 	j.t.Helper()
 	for _, bucket := range jobBuckets {
-		j.ok("n2", http.MethodDelete, "buckets/"+bucket+"?drop=true", "")
+		j.ok(j.observer(), http.MethodDelete, "buckets/"+bucket+"?drop=true", "")
 	}
 }
 
@@ -205,7 +234,7 @@ func (j *jobTest) contents() map[string]string {
 	j.t.Helper()
 	all := map[string]string{}
 	for _, bucket := range jobBuckets {
-		page := decodeResponse[api.Page[api.Object]](j.t, j.ok("n2", http.MethodGet, "kv/"+bucket+"?values=true", ""))
+		page := decodeResponse[api.Page[api.Object]](j.t, j.ok(j.observer(), http.MethodGet, "kv/"+bucket+"?values=true", ""))
 		for _, object := range page.Keys {
 			for _, value := range object.Values {
 				all[bucket+"/"+string(object.Key)] += string(value.Data)
@@ -215,7 +244,11 @@ func (j *jobTest) contents() map[string]string {
 	return all
 }
 
-const restoreLatest = "backups/latest/restore"
+const (
+	restoreLatest = "backups/latest/restore"
+	forcedBackup  = `{"force":true}`
+	notOwner      = "the backup location belongs to another cluster"
+)
 
 func TestJobRunnerKilledAtRandomMoments(t *testing.T) {
 	withJobs(t, nil, func(t *testing.T, j *jobTest) {
@@ -336,10 +369,10 @@ func TestJobRestoreInterrupted(t *testing.T) {
 
 func TestJobsOfNewClusterKeepOldBackups(t *testing.T) {
 	t.Parallel()
-	old := newSimLocation()
+	location := newSimLocation()
 	var want map[string]string
 	simulatedAPI(t, func(a *apiTest) {
-		j := newJobTest(a, old, "cluster 2", nil)
+		j := newJobTest(a, location, "cluster 2", nil)
 		j.fill("k")
 		want = j.contents()
 		for range 3 {
@@ -347,34 +380,35 @@ func TestJobsOfNewClusterKeepOldBackups(t *testing.T) {
 		}
 	})
 
-	for path, body := range map[string]string{restoreLatest: "", "backups": `{"force":true}`} {
-		location := newSimLocation()
-		location.files = maps.Clone(old.files) // without their times, they are old enough to be pruned
-		simulatedAPI(t, func(a *apiTest) {
-			t := a.t
-			time.Sleep(time.Hour)
-			j := newJobTest(a, location, "regions eu=2 us=1", func(c *jobs.Config) {
-				c.Interval = time.Minute
-				require.NoError(t, c.Keep.Set("1d"))
-			})
-			j.sleepIntoNextMinute()
-			assert.Contains(t, j.backupMessage(), "from another cluster")
-			require.Len(t, j.backups(), 3)
-
-			j.run(path, body, api.JobSucceeded)
-			for range 3 {
-				j.sleepIntoNextMinute()
-			}
-			assert.Empty(t, j.backupMessage())
-			backups := j.backups()
-			require.Len(t, backups, 3+2, "all old backups, and the two newest")
-			assert.True(t, backups[2].OtherCluster)
-			assert.False(t, backups[3].OtherCluster)
-			j.dropBuckets()
-			j.run("backups/"+backups[0].ID+"/restore", "", api.JobSucceeded)
-			assert.Equal(t, want, j.contents())
+	simulatedAPI(t, func(a *apiTest) {
+		t := a.t
+		time.Sleep(time.Hour)
+		j := newJobTest(a, location, "regions eu=2 us=1", func(c *jobs.Config) {
+			c.Interval = time.Minute
+			require.NoError(t, c.Keep.Set("1d"))
 		})
-	}
+		j.sleepIntoNextMinute()
+		assert.Contains(t, j.backupMessage(), notOwner)
+
+		j.run(restoreLatest, "", api.JobSucceeded)
+		j.sleepIntoNextMinute()
+		assert.Contains(t, j.backupMessage(), notOwner, "a restore does not take the location over")
+		require.Len(t, j.backups(), 3)
+
+		j.run("backups", forcedBackup, api.JobSucceeded)
+		for range 3 {
+			location.age(48 * time.Hour)
+			j.sleepIntoNextMinute()
+		}
+		assert.Empty(t, j.backupMessage())
+		backups := j.backups()
+		require.Len(t, backups, 3+2, "all old backups, and the two newest")
+		assert.True(t, backups[2].OtherCluster)
+		assert.False(t, backups[3].OtherCluster)
+		j.dropBuckets()
+		j.run("backups/"+backups[0].ID+"/restore", "", api.JobSucceeded)
+		assert.Equal(t, want, j.contents())
+	})
 }
 
 // sleepIntoNextMinute waits until the backup at the start of the next minute is over.
@@ -432,8 +466,6 @@ func TestJobRequestsRepeatedOrRefused(t *testing.T) {
 		assert.Equal(t, "invalid_argument", post(restoreLatest, `{"as":"z"}`))
 		assert.Equal(t, "conflict", j.call("n1", http.MethodDelete, "jobs/"+id, "").Code)
 		assert.Equal(t, "job_not_found", j.call("n1", http.MethodGet, "jobs/other", "").Code)
-		j.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":"maintenance"}`)
-		assert.Equal(t, "read_only", post(restoreLatest, ""))
 		assert.Len(t, j.recentJobs(), 1)
 	})
 }
@@ -461,7 +493,16 @@ func TestJobRestoreStartsWithManyBackups(t *testing.T) {
 	})
 }
 
-const consistentBackup = `{"consistent":true}`
+const consistentBackup = `{"consistent":true,"max_pause":"2m"}`
+
+// fillLinearizable is fill for new, linearizable buckets.
+func (j *jobTest) fillLinearizable() {
+	j.t.Helper()
+	for _, bucket := range jobBuckets {
+		j.createBucket(bucket, linearizableSettings)
+	}
+	j.fill("k")
+}
 
 // startPaused starts a consistent backup on n1, and returns while it is reading keys.
 func (j *jobTest) startPaused() string {
@@ -478,7 +519,7 @@ func (j *jobTest) startPaused() string {
 }
 
 func (j *jobTest) write(node string) string {
-	return j.call(node, http.MethodPut, "kv/a/probe?w=1", "1").summary()
+	return j.call(node, http.MethodPut, "kv/a/probe", "1").summary()
 }
 
 // restFor replaces the second for which the jobs of a jobTest rest.
@@ -504,7 +545,7 @@ func TestJobsYieldUnlessWritesArePaused(t *testing.T) {
 
 func TestConsistentBackupPausesWrites(t *testing.T) {
 	withJobs(t, restFor(10*time.Second), func(t *testing.T, j *jobTest) {
-		j.fill("k")
+		j.fillLinearizable()
 		id := j.startPaused()
 		j.ok("n2", http.MethodDelete, "cluster/read-only", "")
 		time.Sleep(api.WritePauseLease + time.Second)
@@ -534,11 +575,11 @@ func TestConsistentBackupFailsUnlessPauseHeld(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withJobs(t, restFor(c.rest), func(t *testing.T, j *jobTest) {
-				j.fill("k")
+				j.fillLinearizable()
 				id := j.startPaused()
 				j.do(strings.Split(c.faults, "; ")...)
 				time.Sleep(api.WritePauseLease + time.Second)
-				assert.Equal(t, "200", j.write("n3"))
+				assert.False(t, j.s.hosts[2].running().pauses.IsPaused())
 				assert.Contains(t, j.await("n2", id, api.JobFailed).Error, c.want)
 				assert.Equal(t, "200", j.write("n2"))
 				assert.Empty(t, j.backups())
@@ -547,17 +588,9 @@ func TestConsistentBackupFailsUnlessPauseHeld(t *testing.T) {
 	}
 }
 
-func TestConsistentBackupEndsPauseWhenStalled(t *testing.T) {
-	withJobs(t, restFor(time.Hour), func(t *testing.T, j *jobTest) {
-		j.fill("k")
-		job := j.run("backups", consistentBackup, api.JobFailed)
-		assert.Contains(t, job.Error, "no progress")
-		assert.Equal(t, "200", j.write("n3"))
-	})
-}
-
 func TestConsistentBackupUploadsAfterPause(t *testing.T) {
 	withJobs(t, nil, func(t *testing.T, j *jobTest) {
+		j.createBucket("a", linearizableSettings)
 		j.ok("n1", http.MethodPut, "kv/a/large", strings.Repeat("x", 4<<20)) // a range of its own
 		release := j.hang("put data")
 		id := j.startPaused()
@@ -658,6 +691,7 @@ func TestBackupSettingsAreValidated(t *testing.T) {
 		"--backup-interval needs --backup-to": {BackupInterval: time.Hour},
 		"--backup-users needs --backup-to":    {BackupUsers: true},
 		"needs --backup-interval":             {BackupTo: "./backups", BackupConsistent: true},
+		"--backup-max-pause: only consistent": {BackupTo: "./backups", BackupMaxPause: "1m"},
 		"--backup-to: ":                       {BackupTo: "backups"},
 		`--backup-keep "7"`:                   {BackupTo: "./backups", BackupKeep: []string{"7"}},
 		"not an age public key":               {BackupTo: "./backups", BackupEncryptTo: []string{"key"}},

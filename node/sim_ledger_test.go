@@ -110,7 +110,7 @@ func (s *simulation) writeRound(args []string) error {
 			continue
 		}
 		value := pick(random, "v"+args[0], "v"+args[0], "")
-		writers.Go(func() { s.readAndWrite(c, key, value, args[2]) })
+		writers.Go(func() { s.readAndWrite(c, h, key, value, args[2]) })
 	}
 	writers.Wait()
 	s.withClusterLocked(func() {
@@ -122,7 +122,7 @@ func (s *simulation) writeRound(args []string) error {
 }
 
 // readAndWrite replaces what it can read of a key with a value, or deletes it if value is "".
-func (s *simulation) readAndWrite(c *client.Client, key *ledgerKey, value, level string) {
+func (s *simulation) readAndWrite(c *client.Client, through *simHost, key *ledgerKey, value, level string) {
 	ctx := context.Background()
 	options := client.Options{FullReceipt: true}
 	tunable := key.settings.Consistency != api.Linearizable
@@ -157,16 +157,21 @@ func (s *simulation) readAndWrite(c *client.Client, key *ledgerKey, value, level
 	if err != nil {
 		write.origin += formatError(err)
 	} else {
-		s.withClusterLocked(func() { s.recordReceipt(&write, written.Receipt) })
+		s.withClusterLocked(func() { s.recordReceipt(&write, through, written.Receipt) })
 	}
 	key.writes = append(key.writes, write)
 }
 
 // recordReceipt records which nodes have synced a write. The caller holds s.busy.
-func (s *simulation) recordReceipt(write *ledgerWrite, receipt api.Receipt) {
+func (s *simulation) recordReceipt(write *ledgerWrite, through *simHost, receipt api.Receipt) {
 	write.origin += "synced by"
 	for _, h := range s.hosts {
-		synced := func(r api.ReplicaReceipt) bool { return r.Node == h.name && r.Durable }
+		// Of two nodes with one name, a receipt means the one in the coordinator's ring.
+		hasNamesake := slices.ContainsFunc(s.hosts, func(o *simHost) bool { return o != h && o.nodeName() == h.nodeName() })
+		if hasNamesake && h.hasLostDisk() != through.hasLostDisk() {
+			continue
+		}
+		synced := func(r api.ReplicaReceipt) bool { return r.Node == h.nodeName() && r.Durable }
 		if slices.ContainsFunc(receipt.Replicas, synced) {
 			write.ackedBy = append(write.ackedBy, h.id)
 			write.origin += " " + h.name
@@ -192,7 +197,7 @@ func (s *simulation) durabilityOf(w ledgerWrite) durability {
 	}
 	owed := mayBeLost
 	for _, h := range s.hosts {
-		if !slices.Contains(w.ackedBy, h.id) {
+		if !slices.Contains(w.ackedBy, h.id) || h.hasLostDisk() {
 			continue
 		}
 		if !s.deployment.removed[h.id] {

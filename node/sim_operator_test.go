@@ -21,6 +21,7 @@ type deployment struct {
 	epoch         ring.Epoch           // of the last forced failover that has finished
 	removed       map[ring.NodeID]bool // members that were given up as dead since the last audit
 	usedRings     map[string]bool      // second rings to which clients have sent writes
+	otherRings    []string             // rings that the operator has replaced, or started alone
 }
 
 // errViolation ends a script after a problem that makes its remaining steps meaningless.
@@ -57,6 +58,9 @@ func (s *simulation) deploy(args []string) error {
 
 // isSeedOf reports whether a machine is in the --join of h.
 func (s *simulation) isSeedOf(h, seed *simHost) bool {
+	if seed.hasLostDisk() {
+		return false
+	}
 	if s.deployment == nil || !s.deployment.regionalSeeds {
 		return true
 	}
@@ -102,6 +106,9 @@ func (s *simulation) checkRings() {
 }
 
 func (s *simulation) checkFounders(l *ring.Layout) {
+	if slices.Contains(s.deployment.otherRings, l.ClusterID()) {
+		return
+	}
 	for _, founder := range s.founders {
 		if !slices.ContainsFunc(l.Members(), func(m ring.Member) bool { return m.Name == founder }) {
 			s.problem("founded: %v have formed a ring without the founder %s", s.namesOf(l.Members()), founder)
@@ -191,11 +198,16 @@ func (s *simulation) takeOver(args []string) error {
 	}
 	s.countEvent("forced failovers")
 	s.repair.held.Store(false)
+	return s.awaitNewEpoch()
+}
+
+// awaitNewEpoch waits until a forced failover or a rebuild has finished.
+func (s *simulation) awaitNewEpoch() error {
 	return s.insist("failover stuck", settleTime, s.locked(func() string {
-		l := s.newestRing()
-		if l == nil || l.Epoch() == before {
-			return "no running node knows of the failover"
+		if wrong := s.whyNoNewEpoch(); wrong != "" {
+			return wrong
 		}
+		l := s.newestRing()
 		if l.IsForcedFailover() {
 			return s.describeRing(l)
 		}
@@ -330,6 +342,10 @@ func (s *simulation) nextOperatorCommand() string {
 	l := s.newestRing()
 	for _, h := range s.hosts {
 		if n := h.running(); n != nil && n.members.Fenced() {
+			if h.hasLostDisk() {
+				s.countEvent("lost nodes fenced")
+				return "abandon " + h.name
+			}
 			s.countEvent("fenced nodes wiped")
 			return "wipe " + h.name
 		}

@@ -48,8 +48,10 @@ func TestOperations(t *testing.T) {
 
 // requiredOperations are the events that a long run of TestOperations must cover.
 var requiredOperations = []string{
+	"starts without --join", "clusters founded again", "rejoins after deletes", "bad provisioning entries",
 	"runs with an automatic removal", "members removed", "values in a recovery bucket", "objects collected",
 	"forced failovers", "participants broken at a step", "fenced nodes wiped", "second rings",
+	"rebuilds", "lost nodes fenced",
 }
 
 // operationsPlanner writes the script of a seed of TestOperations. Each incident ends with an audit,
@@ -88,6 +90,11 @@ func operationsPlan(seed uint64) []string {
 			incidents = append(incidents, p.losePrimary, p.losePrimary, p.losePrimary)
 		}
 		pick(p.random, incidents...)()
+	}
+	if p.oneIn(2) {
+		p.loseMajority()
+	} else {
+		p.addMeeting()
 	}
 	return p.lines
 }

@@ -154,7 +154,7 @@ func (p *regionPlanner) startLoad(seed uint64) {
 	options += pick(p.random, "", " quiet", " quiet")
 	options += pick(p.random, "", " sums")
 	options += pick(p.random, "", "", " search")
-	p.add("load clients=%d txns=3 pace=%dms keys=%d seed=%d%s", 4+p.random.IntN(5), 60+p.random.IntN(120), 2+p.random.IntN(4), seed, options)
+	p.add("load clients=%d txns=3 pace=%dms keys=%d seed=%d%s", 4+p.random.IntN(5), 60+p.random.IntN(120), 2+p.random.IntN(4), seed, options+impatienceOf(seed))
 	p.add("wait %v", p.span(3*time.Second, 5*time.Second))
 }
 

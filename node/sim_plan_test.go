@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -63,6 +64,7 @@ func simPlan(seed uint64) []string {
 	if seed%3 == 0 {
 		extra += " sums"
 	}
+	extra += impatienceOf(seed)
 	search := seed%5 < 3
 	if search {
 		extra += " search"
@@ -299,4 +301,12 @@ func isFault(line string) bool {
 		return false
 	}
 	return true
+}
+
+// impatienceOf returns the setting of "load" that makes the clients of some seeds give up requests early.
+func impatienceOf(seed uint64) string {
+	if slices.Contains([]uint64{2, 3, 4, 5}, seed%7) {
+		return " impatient=20"
+	}
+	return ""
 }

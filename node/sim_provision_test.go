@@ -41,12 +41,18 @@ func provisionedPassword(user string) string { return fmt.Sprintf("%x", sha256.S
 
 // provision gives a node a provisioning file and an admin password file, from its next start on.
 func (a *apiTest) provision(h *simHost, text string) {
+	require.NoError(a.t, a.s.writeProvisioning(h, text))
+}
+
+func (s *simulation) writeProvisioning(h *simHost, text string) error {
 	for _, user := range []string{"admin", "shop", "intern"} {
-		require.NoError(a.t, os.WriteFile(filepath.Join(a.s.dir, user), []byte(provisionedPassword(user)), 0o600))
+		if err := os.WriteFile(filepath.Join(s.dir, user), []byte(provisionedPassword(user)), 0o600); err != nil {
+			return err
+		}
 	}
-	h.adminPasswordFile = filepath.Join(a.s.dir, "admin")
-	h.provisionFile = filepath.Join(a.s.dir, h.name+".yaml")
-	require.NoError(a.t, os.WriteFile(h.provisionFile, []byte(text), 0o600))
+	h.adminPasswordFile = filepath.Join(s.dir, "admin")
+	h.provisionFile = filepath.Join(s.dir, h.name+".yaml")
+	return os.WriteFile(h.provisionFile, []byte(text), 0o600)
 }
 
 // reprovision restarts a node with a provisioning file, and waits until all nodes are ready.
@@ -136,5 +142,57 @@ func TestWritesWaitForProvisioning(t *testing.T) {
 		a.do("start n2", "start n3")
 		require.NoError(t, a.s.awaitReady(time.Minute))
 		a.ok("n1", http.MethodPut, "kv/orders/k", "1", "If-None-Match", "*")
+	})
+}
+
+func (a *apiTest) wantNoProvisioningWarning() {
+	a.t.Helper()
+	assert.NotContains(a.t, a.ok("n1", http.MethodGet, "cluster/health", "").Body, `"provisioning"`)
+}
+
+func TestRenamedUserIsAWarning(t *testing.T) {
+	withAPI(t, []string{"secret", "cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.reprovision(a.s.hosts[0], "users: {shop: {password_file: shop, grants: [read a]}}")
+		a.reprovision(a.s.hosts[0], "users: {api: {password_file: shop, grants: [write a]}, intern: {password_file: intern, grants: [read a]}}")
+		a.wantPage("n2", "/v1/cluster/health", "user api would have the same password as user shop")
+		assert.JSONEq(t, `{"name":"shop","grants":["read a"]}`, a.whoAmI("n2", "shop").Body)
+		assert.Equal(t, http.StatusOK, a.whoAmI("n2", "intern").Status)
+
+		// Follow the advice.
+		a.ok("n2", http.MethodDelete, "users/shop", "")
+		a.do("wait 6s")
+		assert.JSONEq(t, `{"name":"api","grants":["write a"]}`, a.whoAmI("n2", "shop").Body)
+		a.wantNoProvisioningWarning()
+	})
+}
+
+func TestInvalidBucketsAreProtected(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/used/k", "1")
+		a.reprovision(a.s.hosts[0], "buckets: {orders: {consistency: strong}, manual: {tll: 1h}, used: {tll: 1h}}")
+		a.wantValue("n1", "kv/used/k", "1")
+		assert.Equal(t, http.StatusConflict, a.call("n1", http.MethodPut, "kv/orders/k", "1").Status)
+
+		a.wantPage("n2", "/v1/cluster/health", "PUT /v1/buckets/manual")
+		a.ok("n1", http.MethodPut, "buckets/manual", "{}")
+		a.ok("n1", http.MethodPut, "kv/manual/k", "1")
+
+		a.reprovision(a.s.hosts[0], firstProvisioning)
+		a.ok("n1", http.MethodPut, "kv/orders/k", "1", "If-None-Match", "*")
+		a.wantNoProvisioningWarning()
+	})
+}
+
+// The members can agree, but too few owners of some partitions are up to create a bucket.
+func TestProvisioningDuringAnOutage(t *testing.T) {
+	withAPI(t, []string{"cluster 5", "crash n4 n5", "wait 10s"}, func(_ *testing.T, a *apiTest) {
+		a.reprovision(a.s.hosts[0], firstProvisioning)
+		a.do("wait 6s")
+		a.wantPage("n1", "/v1/cluster/health", "bucket orders is not provisioned")
+		a.wantPage("n1", "/v1/users", "shop")
+
+		a.do("start n4 n5", "wait 15s")
+		a.ok("n1", http.MethodPut, "kv/orders/k", "1", "If-None-Match", "*")
+		a.wantNoProvisioningWarning()
 	})
 }

@@ -33,7 +33,7 @@ func TestPrimaryRestartsWithoutItsReadReplica(t *testing.T) {
 
 		a.do("power n1 n3", "start n1", "wait 5s")
 		a.http.CloseIdleConnections()
-		a.wantMention(a.call("n1", "PUT", "kv/b/k", "2").Detail, "asking the other regions")
+		a.wantMention(a.call("n1", "PUT", "kv/b/k", "2").Detail, "asking other nodes")
 		a.do("wait 5s")
 		a.ok("n1", "PUT", "kv/b/k", "2")
 	})

@@ -339,3 +339,23 @@ func TestRejoinSavesWritesDespiteAFastClock(t *testing.T) {
 		a.wantRecoveredEvent("expired", false)
 	})
 }
+
+// No key was deleted before the removal, so no tombstone has caused a round of garbage collection.
+func TestRejoinSavesOnlyUnreplicatedWrites(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"set auto-remove=10s", "cluster 4", "wait 10s"}, func(_ *testing.T, a *apiTest) {
+		keys := a.keysOwnedBy("b", "n4")
+		a.okForKeys(keys, "n4", http.MethodPut, "kv/b/%s?w=all", `"replicated"`)
+		a.do("wait 8s", "split n1 n2 n3 / n4")
+		a.okForKeys(keys[:2], "n4", http.MethodPut, "kv/b/%s?w=1&context=none", `"isolated"`)
+		a.do("wait 8s", "power n4", "heal")
+		a.awaitMembers("n1", "n2", "n3")
+		a.okForKeys(keys, "n1", http.MethodDelete, "kv/b/%s?w=all", "")
+		a.do("collect", "start n4")
+
+		a.awaitMembers("n1", "n2", "n3", "n4")
+		a.wantOnlyValue("b", keys, keyNotFound)
+		a.wantOnlyValue("b~recovered", keys[:2], `"isolated"`)
+		a.wantOnlyValue("b~recovered", keys[2:], keyNotFound)
+	})
+}

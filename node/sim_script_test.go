@@ -35,6 +35,7 @@ import (
 //	rotate                            rotate the cluster secret in three steps
 //	load clients=6 pace=50ms          clients begin to work; with sums, others add to documents;
 //	                                  txns=3 adds three clients that run transactions;
+//	                                  impatient=20 gives up 20 % of the requests early;
 //	                                  "search" adds index queries; replicas=us names the
 //	                                  regions that are read replicas at some time
 //	reindex n1                        remove the index, and add it again a few seconds later
@@ -61,6 +62,8 @@ import (
 //	mute-region eu [for 5s]           block traffic from the region to the other regions
 //	slow-region eu 200ms [for 5s]     delay traffic from the region to the other regions
 //	abandon n1                        kill the node permanently; its disk never returns
+//	swap-disk n1                      power off, and exchange the disk with that of the machine old-n1,
+//	                                  which is empty at first
 //	flap n1 n2 every 2s for 30s       cut and heal the link repeatedly
 //	slow n1 500ms [for 5s]            delay everything that the node sends
 //	lossy 30% [for 5s]                drop this share of all packets
@@ -133,7 +136,7 @@ import (
 //	repair n1                         run full anti-entropy with all other owners now
 //	votes n1                          whether the node's replicas count in read quorums
 //	synced                            wait until the replicas of all nodes count in read quorums
-//	members n1                        the members as n1 sees them; suspect nodes count as alive
+//	members n1                        the members as n1 sees them; unreachable ones count as alive
 //	reconnected                       wait up to a minute until all nodes see each other as alive
 //	finish                            stop the load, remove all faults, and check the history
 //
@@ -145,6 +148,8 @@ import (
 //	backlog                           delay hints and anti-entropy until a take-over or an audit
 //	until-removed n4                  wait for a limited time until the node is no longer a member
 //	take-over us                      repeat a forced failover until it begins; it must finish
+//	rebuild n1 n2                     ask these nodes for a rebuild until it begins
+//	until-rebuilt                     the rebuild must finish
 //	audit                             remove all faults, make all nodes members, and check the ledger
 func (s *simulation) run(line string) (out string, err error) {
 	words := strings.Fields(line)
@@ -154,6 +159,10 @@ func (s *simulation) run(line string) (out string, err error) {
 	name, args := words[0], words[1:]
 	if name == "set" && len(args) > 1 && !strings.Contains(args[0], "=") { // "set NODE ..." changes a member
 		return s.runRingCommand(name, args)
+	}
+	if command := s.meetingCommand(name, args); command != nil {
+		s.logEvent("%s", line)
+		return "", command()
 	}
 	switch name { // commands that wait, and so must not hold s.busy
 	case "wait":
@@ -221,6 +230,10 @@ func (s *simulation) run(line string) (out string, err error) {
 		return "", s.awaitRemoval(args)
 	case "take-over":
 		return "", s.takeOver(args)
+	case "rebuild":
+		return "", s.rebuild(args)
+	case "until-rebuilt":
+		return "", s.awaitNewEpoch()
 	case "audit":
 		return "", s.audit()
 	case "must":
@@ -293,7 +306,7 @@ func (s *simulation) applyFault(name string, args []string) error {
 	case "stop-at":
 		return s.stopAt(args, lasts)
 	case "snapshot", "restore", "rollback", "rsync", "crash", "power", "blackout", "lose", "wipe",
-		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "abandon":
+		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "abandon", "swap-disk":
 		return s.eachHost(name, args, lasts)
 	case "cut", "oneway", "flap", "reset":
 		return s.pair(name, args, every, lasts)
@@ -443,6 +456,8 @@ func (s *simulation) oneHost(name string, h *simHost, lasts time.Duration) error
 			return s.boot(h)
 		}
 		s.after(lasts, func() error { return s.boot(h) })
+	case "swap-disk":
+		s.swapDisk(h)
 	case "abandon":
 		s.crash(h, true)
 		s.wipeHost(h)
@@ -714,6 +729,8 @@ func (s *simulation) loadFrom(args []string) error {
 			c.Timeout, err = time.ParseDuration(value)
 		case "seed":
 			c.Seed, err = strconv.ParseUint(value, 10, 64)
+		case "impatient":
+			c.ImpatientPercent, err = strconv.Atoi(value)
 		case "sloppy":
 			c.SloppyPercent, err = strconv.Atoi(value)
 		case "ttl":
@@ -935,8 +952,8 @@ func (s *simulation) members(args []string) (string, error) {
 		byHealth[m.Health] = append(byHealth[m.Health], m.Name)
 	}
 	var out []string
-	// Suspicion is not deterministic, so scripts see suspect nodes as alive.
-	byHealth["alive"] = append(byHealth["alive"], byHealth["suspect"]...)
+	// Scripts check the verdict of gossip, for which unreachable nodes are alive.
+	byHealth["alive"] = append(byHealth["alive"], byHealth["unreachable"]...)
 	for _, health := range []string{"alive", "dead"} {
 		if names := byHealth[health]; len(names) > 0 {
 			slices.Sort(names)

@@ -61,7 +61,10 @@ func TestTxnContention(t *testing.T) {
 
 // withDistantNodes is withBucket for linearizable keys, with 1 ms added to each message between nodes.
 func withDistantNodes(t *testing.T, test func(t *testing.T, a *apiTest)) {
-	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.s.normalCaches = true
+		a.do("cluster 3")
+		a.createBucket("b", linearizableSettings)
 		for _, node := range nodeNames(3) {
 			a.s.delayPeers(node, 500*time.Microsecond)
 			// This elects the leaders, and creates a slot and the keys that are read.

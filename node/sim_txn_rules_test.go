@@ -107,11 +107,12 @@ type tappedRegisters struct {
 	tap *txnWiretap
 }
 
-func (r tappedRegisters) Lock(_ context.Context, key ring.Key, lock register.Lock) (object vclock.Object, e *request.Error) {
+func (r tappedRegisters) Lock(_ context.Context, key ring.Key, lock register.Lock, options quorum.LockOptions) (object vclock.Object, e *request.Error) {
 	e = r.tap.send("lock", key, func() (e *request.Error) {
-		object, e = r.Registers.Lock(context.Background(), key, lock)
+		object, e = r.Registers.Lock(context.Background(), key, lock, options)
 		return e
 	})
+	options = quorum.LockOptions{} // a late message is already on its way, so the end of its lease cannot stop it
 	return object, e
 }
 
@@ -138,10 +139,10 @@ func (r tappedRegisters) SwapSlot(_ context.Context, key ring.Key, revision uint
 }
 
 // ReadAll reads one key after the other.
-func (r tappedRegisters) ReadAll(ctx context.Context, keys []ring.Key, memory *budget.Share) (objects []vclock.Object, _ *request.Error) {
+func (r tappedRegisters) ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Share) (objects []vclock.Object, _ *request.Error) {
 	for _, key := range keys {
 		e := r.tap.send("read", key, func() *request.Error {
-			read, e := r.Registers.ReadAll(ctx, []ring.Key{key}, memory)
+			read, e := r.Registers.ReadAll(ctx, []ring.Key{key}, waitUntil, memory)
 			objects = append(objects, read...)
 			return e
 		})
@@ -264,6 +265,14 @@ func (r *txnRules) leaveInDoubt() (commit txnMessage) {
 	return r.coordinator.sent("commit")[0]
 }
 
+// leaveUnreleased commits a transaction, but loses all its releases.
+func (r *txnRules) leaveUnreleased(req txn.Request) {
+	r.coordinator.lose("release", "read")
+	_, err := r.transact(req, time.Second)
+	require.ErrorContains(r.t, err, "has committed")
+	r.coordinator.lose("release")
+}
+
 func (r *txnRules) deliverAgain(messages []txnMessage) {
 	r.t.Helper()
 	require.NotEmpty(r.t, messages)
@@ -343,7 +352,7 @@ func TestTxnLateReleaseKeepsOtherLocks(t *testing.T) {
 	})
 }
 
-// Rules 1, 5 and 11: a write aborts a stalled attempt, and the next attempt builds on that write.
+// Rules 1, 5 and 10: a write aborts a stalled attempt, and the next attempt builds on that write.
 func TestTxnStalledCoordinator(t *testing.T) {
 	withTxnRules(t, func(t *testing.T, r *txnRules) {
 		r.coordinator.before("commit", func() { r.put("x", 20) })
@@ -404,8 +413,7 @@ func TestTxnLostReleases(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTxnRules(t, func(t *testing.T, r *txnRules) {
-				r.coordinator.lose("release")
-				assert.Equal(t, 2, r.mustTransact(r.increment("x", "y")).Receipt.Pending)
+				r.leaveUnreleased(r.increment("x", "y"))
 				next(r)
 				r.want(11, 1)
 			})
@@ -480,51 +488,84 @@ func TestTxnWithSlowClock(t *testing.T) {
 		r.skew = -time.Hour
 		r.mustTransact(r.increment("x", "y"))
 		r.want(11, 1)
-
-		req := r.increment("x", "y")
-		req.ID = register.NewID("client", time.Now().Add(30*time.Second), 1)
-		assert.Greater(t, r.mustTransact(req).Revision, uint64(req.ID.Time().UnixNano()))
 	})
 }
 
-// Rule 10: a retry through another node overtakes the original request, or meets its locks.
+// A retry through another node overtakes the original request, or meets its locks.
 func TestTxnIdempotencyKey(t *testing.T) {
 	withTxnRules(t, func(t *testing.T, r *txnRules) {
 		req := r.increment("x")
-		req.ID = register.NewID("client", time.Now(), 1)
+		req.Token = &txn.Token{Name: "first"}
 		var retry txn.Result
-		r.coordinator.before("lock", func() { retry = r.transactElsewhere(req) })
+		overtaken := make(chan struct{})
+		r.coordinator.set(func(m txnMessage) *request.Error {
+			if m.kind == "lock" {
+				<-overtaken
+			}
+			return m.deliver()
+		})
+		time.AfterFunc(time.Second, func() {
+			retry = r.transactElsewhere(req)
+			close(overtaken)
+		})
 		original := r.mustTransact(req)
 		assert.True(t, original.Replayed)
 		assert.Equal(t, retry.Revision, original.Revision)
 		r.want(11, 0)
 
 		second := r.increment("x", "y")
-		second.ID = register.NewID("client", time.Now(), 2)
-		r.coordinator.lose("release")
-		r.mustTransact(second)
-		reordered := r.increment("y", "x")
-		reordered.ID = second.ID
-		assert.True(t, r.transactElsewhere(reordered).Replayed)
+		second.Token = &txn.Token{Name: "second"}
+		r.leaveUnreleased(second)
+		assert.True(t, r.transactElsewhere(second).Replayed)
 		r.want(12, 1)
-
-		r.mustFail(req, time.Minute, api.CodeOutcomeExpired, api.NotApplied)
 	})
 }
 
-func TestTxnReadsWithoutLocks(t *testing.T) {
-	withTxnRules(t, func(t *testing.T, r *txnRules) {
-		read := txn.Request{Operations: []txn.Operation{{Key: r.key("x")}, {Key: r.key("y")}}}
-		assert.Equal(t, 1, r.mustTransact(read).Receipt.Attempts, "y has no revision to compare")
-		assert.Equal(t, 0, r.mustTransact(read).Receipt.Attempts, "y has a tombstone")
+func TestTxnSnapshot(t *testing.T) {
+	for name, test := range map[string]struct {
+		changes [][]string // the keys that a transaction increments after each read of x
+		want    []int      // x, y and z
+		locks   int
+	}{
+		"nothing changes":        {want: []int{10, 20, 30}},
+		"one key changes":        {changes: [][]string{{"x"}, {"x"}}, want: []int{11, 20, 30}},
+		"between two reads":      {changes: [][]string{{"x", "y"}}, want: []int{11, 21, 30}},
+		"two keys keep changing": {changes: [][]string{{"x", "y"}, {"x", "y"}}, want: []int{12, 22, 30}, locks: 2},
+		"after its second read":  {changes: [][]string{nil, {"x", "y"}}, want: []int{11, 21, 30}, locks: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTxnRules(t, func(t *testing.T, r *txnRules) {
+				r.put("y", 20)
+				r.put("z", 30)
+				reads := 0
+				r.coordinator.set(func(m txnMessage) *request.Error {
+					e := m.deliver()
+					if m.kind != "read" || m.key.Name != "x" || reads == len(test.changes) {
+						return e
+					}
+					if keys := test.changes[reads]; keys != nil {
+						r.transactElsewhere(r.increment(keys...))
+					}
+					reads++
+					return e
+				})
 
-		r.coordinator.onFirst("read", func(readOfX txnMessage) *request.Error {
-			defer r.transactElsewhere(r.increment("x", "y"))
-			return readOfX.deliver()
+				result := r.mustTransact(txn.Request{Operations: []txn.Operation{{Key: r.key("x")}, {Key: r.key("y")}, {Key: r.key("z")}}})
+				for i, n := range test.want {
+					assert.JSONEq(t, fmt.Sprintf(`{"n":%d}`, n), string(result.Operations[i].Object.Siblings[0].Value))
+				}
+				assert.Len(t, r.coordinator.sent("lock"), test.locks)
+			})
 		})
-		results := r.mustTransact(read).Operations
-		assert.JSONEq(t, `{"n":11}`, string(results[0].Object.Siblings[0].Value))
-		assert.JSONEq(t, `{"n":1}`, string(results[1].Object.Siblings[0].Value))
+	}
+}
+
+// Without a revision, y could be created, deleted and collected between two reads, and seem unchanged.
+func TestTxnSnapshotOfAMissingKey(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		result := r.mustTransact(txn.Request{Operations: []txn.Operation{{Key: r.key("x")}, {Key: r.key("y")}}})
+		assert.NotZero(t, result.Operations[1].Object.MaxTime(), "the revision of y")
+		assert.Len(t, r.coordinator.sent("lock"), 1, "only y needs a lock")
 	})
 }
 
@@ -569,7 +610,7 @@ func TestTxnWhileDisksFillUp(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 		})
-		assert.Zero(t, r.mustTransact(r.increment("x", "y")).Receipt.Pending)
+		r.mustTransact(r.increment("x", "y"))
 		r.mustFail(r.increment("x", "y"), time.Minute, api.CodeInsufficientStorage, api.NotApplied)
 		r.want(11, 1)
 	})
@@ -598,9 +639,9 @@ func TestTxnHiddenBuckets(t *testing.T) {
 		r.createBucket("five", `{"consistency":"linearizable","n":5}`)
 		buckets := r.node(2).buckets
 		five, _ := buckets.Resolve("five")
-		req := r.increment("x", "in five", "token")
+		req := r.increment("x", "in five")
 		req.Operations[1].Key.Bucket = five
-		req.Operations[2].Key = txn.TokenKey("token")
+		req.Token = &txn.Token{Name: "token"}
 		r.mustTransact(req)
 		assert.Equal(t, []int{5}, buckets.TxnReplicaCounts())
 
@@ -712,7 +753,7 @@ func TestTxnReplayNeedsNoCommit(t *testing.T) {
 	withTxnRules(t, func(t *testing.T, r *txnRules) {
 		req := r.increment("y")
 		req.Operations = append(req.Operations, r.write("x", request.Value{Delete: true}))
-		req.ID = register.NewID("client", time.Now(), 1)
+		req.Token = &txn.Token{Name: "token"}
 		original := r.transactElsewhere(req)
 
 		r.coordinator.lose("commit")
@@ -726,16 +767,21 @@ func TestTxnReplayNeedsNoCommit(t *testing.T) {
 
 // A key keeps a revision from a wrong clock. The tokens of later transactions must still be collected.
 func TestTxnTokenBesideFutureRevision(t *testing.T) {
-	withTxnRules(t, func(_ *testing.T, r *txnRules) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
 		r.skew = 365 * 24 * time.Hour
 		r.mustTransact(r.increment("x"))
-		r.skew = 0
 
-		token := r.write("token", request.Value{Bytes: []byte("digest"), TTL: time.Second})
-		token.Key = txn.TokenKey("token")
-		r.mustTransact(txn.Request{Operations: append(r.increment("x").Operations, token)})
-		time.Sleep(2 * time.Second)
-		r.mustTransact(txn.Request{Operations: []txn.Operation{{Key: r.key("x")}, {Key: token.Key}}}) // expires it
-		r.collect(ring.NewKey(bucket.TxnTokens(3), "token"))
+		req := r.increment("x")
+		req.Token = &txn.Token{Name: "token"}
+		r.mustTransact(req)
+		tokens, e := r.node(0).coordinator.TxnRegisters().ReadAll(t.Context(), []ring.Key{req.Token.Key(3)}, time.Time{}, nil)
+		require.Nil(t, e)
+		token := tokens[0].Siblings[0]
+		assert.WithinDuration(t, time.Now(), time.Unix(0, int64(token.Time)), time.Second)
+		assert.WithinDuration(t, time.Now().Add(api.TxnIdempotencyTTL), time.Unix(0, int64(token.Expiry)), time.Second)
+
+		r.do("clock n1 +11m", "clock n2 +11m", "clock n3 +11m")
+		time.Sleep(time.Minute) // the token expires
+		r.collect(req.Token.Key(3))
 	})
 }

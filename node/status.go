@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -22,7 +23,7 @@ var _ httpapi.Node = (*instance)(nil)
 func (in *instance) Ready() (bool, string) {
 	ok, why := in.ready()
 	if losses := in.unresolvedLossIDs(); !ok && len(losses) > 0 {
-		why += fmt.Sprintf("; data that other replicas have is recovered automatically, so wait first; to give up data that no other node has: rondo accept-loss %s --node %s", losses[0], in.advertised.http)
+		why += fmt.Sprintf(`; data that other replicas have is recovered automatically, so wait first; to give up data that no other node has: POST /v1/node?node=%s {"accept_loss":%q} (rondo accept-loss %s --node %s)`, url.QueryEscape(in.nodeName(in.store.NodeID())), losses[0], losses[0], in.advertised.http)
 	}
 	return ok, why
 }
@@ -53,6 +54,18 @@ func (in *instance) ready() (bool, string) {
 	return in.provisioner.Ready()
 }
 
+// ReadyWithoutQuorum implements httpapi.Node. Recovery and provisioning do not count against the node,
+// because they may be waiting for the same members as its quorums.
+func (in *instance) ReadyWithoutQuorum() bool {
+	select {
+	case <-in.formed:
+	default:
+		return false
+	}
+	isStoreUsable := in.Layout() != nil && in.store.Healthy() == nil
+	return isStoreUsable && !in.draining.Load() && in.members.IsServingMember()
+}
+
 // unresolvedLossIDs returns the IDs of the unresolved losses that an operator can accept. They
 // exclude this node from read quorums, or from voting on the next ring.
 func (in *instance) unresolvedLossIDs() []string {
@@ -74,7 +87,7 @@ func (in *instance) Buckets(most int) ([]string, error) {
 }
 
 // BucketSizes estimates how much each bucket holds in the whole cluster.
-func (in *instance) BucketSizes(ctx context.Context) (map[string]api.BucketSize, bool) {
+func (in *instance) BucketSizes(ctx context.Context) map[string]api.BucketSize {
 	return in.topology.BucketSizes(ctx)
 }
 
@@ -84,7 +97,7 @@ func (in *instance) AcceptLoss(loss string) error {
 	if !slices.Contains(losses, loss) {
 		return &request.Error{
 			Code: api.CodeInvalidArgument,
-			Detail: fmt.Sprintf("this node has no loss %q to give up (it has: %s): name the node that lost the data, as rondo status --all shows it",
+			Detail: fmt.Sprintf("this node has no loss %q to give up (it has: %s): name the node that lost the data; GET /v1/node?node=NAME (rondo status --all) lists its losses",
 				loss, cmp.Or(strings.Join(losses, ", "), "none")),
 		}
 	}
@@ -107,11 +120,17 @@ func (in *instance) Region() string {
 // members or discovery has timed out.
 func (in *instance) Formed() <-chan struct{} { return in.formed }
 
-// ReadOnlyReason says why this node refuses writes, or returns "" if it does not.
+// ReadOnlyReason says why this node refuses writes, or returns "" if it does not. A pause applies only
+// to linearizable buckets.
 func (in *instance) ReadOnlyReason() string {
 	if reason := ring.ReadOnlyReason(in.Layout()); reason != "" {
 		return reason
 	}
+	return in.PauseReason()
+}
+
+// PauseReason is like ReadOnlyReason, but disregards read-only mode.
+func (in *instance) PauseReason() string {
 	if in.pauses.IsPaused() {
 		return pause.Reason
 	}
@@ -146,11 +165,12 @@ func ringMember(l *ring.Layout, itself ring.Member) ring.Member {
 // Cluster returns the members of the ring and every other node that is alive.
 func (in *instance) Cluster() api.Cluster {
 	layout := in.Layout()
-	out := api.Cluster{Name: in.config.Cluster, Members: []api.Member{}, Regions: in.regions(layout)}
+	out := api.Cluster{Name: in.config.Cluster, Members: []api.Member{}}
 	if layout != nil {
 		out.Ring = layout.Version()
 	}
 	out.Fenced = in.members.Fenced()
+	out.MajorityMessage = in.topology.MajorityMessage()
 	out.Conflict = in.ringConflict()
 	out.AutoRemoval = in.topology.AutoRemoval()
 	partitions := partitionCounts(layout)
@@ -173,12 +193,14 @@ func (in *instance) Cluster() api.Cluster {
 			Partitions: partitions[n.ID],
 			Version:    n.Version,
 			Secret:     n.Secret,
+			Security:   describeSecurity(n.Security),
 		}
 		out.Members = append(out.Members, m)
 	}
 	slices.SortFunc(out.Members, func(a, b api.Member) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
 	})
+	out.Regions = in.regions(layout, out.Members)
 	status := in.repairer.Status()
 	for _, h := range status.Hints.Targets {
 		out.HintsPending += h.Count
@@ -208,20 +230,24 @@ func (in *instance) ringConflict() *api.RingConflict {
 		return nil
 	}
 	conflict.SupersededBy = supersededBy
-	advice = cmp.Or(advice, "keep clients away from that node, and check its status; separate clusters need different --cluster names")
+	advice = cmp.Or(advice, "keep clients away from one of the rings; if they are separate clusters, correct --join (RONDO_JOIN) or give them different --cluster names (RONDO_CLUSTER); "+gossip.GiveUpRingAdvice)
 	conflict.Message = strings.Join(append(descriptions, advice), "; ")
 	return conflict
 }
 
 // regions describes the regions of a ring, which may be nil.
-func (in *instance) regions(layout *ring.Layout) []api.Region {
+func (in *instance) regions(layout *ring.Layout, members []api.Member) []api.Region {
 	out := []api.Region{}
 	if layout == nil {
 		return out
 	}
+	isUp := map[ring.NodeID]bool{}
+	for _, m := range members {
+		isUp[ring.NodeID(m.ID)] = !m.IsDown()
+	}
 	for _, r := range layout.Regions() {
 		region := api.Region{Name: r.Name, Role: api.RoleOf(r.ReadReplica), Members: r.Members}
-		region.Alive, _ = layout.CountInRegion(r.Name, in.members.Alive)
+		region.Alive, _ = layout.CountInRegion(r.Name, func(id ring.NodeID) bool { return isUp[id] })
 		if lag, known := in.repairer.LagMonitor().RegionLag(layout, r.Name); known {
 			seconds := lag.Round(time.Millisecond).Seconds()
 			region.LagS = &seconds
@@ -329,10 +355,7 @@ func timeWithoutMajority(l *ring.Layout, deadFor func(id ring.NodeID) time.Durat
 func isCallable(n gossip.Node) bool { return n.Health != gossip.Dead && n.PeerAddr != "" }
 
 // nodeName returns a node's name, or its id if the name is unknown.
-func (in *instance) nodeName(id ring.NodeID) string {
-	n, _ := in.members.Node(id)
-	return cmp.Or(ringMember(in.members.Membership.Layout(), ring.Member{ID: id, Name: n.Name}).Name, string(id))
-}
+func (in *instance) nodeName(id ring.NodeID) string { return in.names.Name(id) }
 
 // Partitions returns the state of the Merkle trees.
 func (in *instance) Partitions() []api.MerkleTree { return in.repairer.Status().Trees }

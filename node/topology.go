@@ -36,7 +36,8 @@ func (m topologyMembership) Nodes() []topology.Node {
 			Region:      n.Region,
 			Zone:        n.Zone,
 			Weight:      n.Weight,
-			Alive:       m.Alive(n.ID),
+			Alive:       n.Health != gossip.Dead,
+			Unreachable: n.Health == gossip.Unreachable,
 			DeadFor:     n.DeadFor,
 			Draining:    n.Draining,
 			WantsToJoin: n.WantsToJoin,
@@ -146,7 +147,7 @@ func (in *instance) checkRegion(layout *ring.Layout) error {
 	if !member || m.Region == in.config.Region {
 		return nil
 	}
-	return fmt.Errorf("--region is %s, but this node is a member in region %s, and a member cannot change its region: start it with --region %s; to move it, remove it from the ring and empty its data directory", in.config.Region, m.Region, m.Region)
+	return fmt.Errorf("--region (RONDO_REGION) is %s, but this node is a member in region %s, and a member cannot change its region: start it with --region %s; to move it, remove it from the ring and empty its data directory", in.config.Region, m.Region, m.Region)
 }
 
 // memberState returns a node's role in the ring, as GET /v1/cluster shows it.

@@ -10,7 +10,9 @@
 //     operator does to it afterward stays in effect.
 //   - Nothing is removed. The settings of an existing bucket and the password of an existing user
 //     never change.
-//   - Buckets are created before the users who may write to them.
+//   - Buckets are created before the users who may write to them, unless they are skipped.
+//   - A bad entry is skipped as a whole and reported, and can be applied later. The node refuses the
+//     keys of a skipped bucket until that exists.
 //   - A node that finds its whole file in the ledger proposes nothing, and needs no majority.
 //
 // Files:

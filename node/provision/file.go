@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -18,41 +17,50 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
-// Spec holds validated buckets and users. It is immutable, and its zero value declares nothing.
+// Spec holds the declared buckets and users. It is immutable, and its zero value declares nothing.
 type Spec struct {
-	buckets map[string]request.Bucket
+	buckets map[string]*request.Bucket // nil for a bucket whose entry is invalid
 	users   auth.List
+	invalid []error // one for each entry that is skipped
 }
+
+// Check returns the errors of the entries that are invalid, or nil if there are none.
+func (s *Spec) Check() error { return errors.Join(s.invalid...) }
 
 // HasUsers reports whether any user is declared.
 func (s *Spec) HasUsers() bool { return len(s.users.Users()) > 0 }
 
 // Load reads a provisioning file, the password files that it names, and the password of the user admin.
 // Either path may be "". Errors name the setting and the line, and contain no password.
+//
+// An invalid bucket or user is skipped; see Check. But Load fails for a file that cannot be split into
+// entries, because it is then unknown which buckets must not get the default settings.
 func Load(file, adminPasswordFile string) (Spec, error) {
 	var spec Spec
 	if adminPasswordFile != "" {
 		if err := spec.addUser(auth.AdminName, []auth.Grant{{Action: auth.Admin}}, adminPasswordFile); err != nil {
-			return Spec{}, fmt.Errorf("--admin-password-file: %w", err)
+			return Spec{}, fmt.Errorf("--admin-password-file (RONDO_ADMIN_PASSWORD_FILE): %w", err)
 		}
 	}
 	if file != "" {
-		spec.buckets = map[string]request.Bucket{}
-		p := parser{path: file, spec: &spec}
+		spec.buckets = map[string]*request.Bucket{}
+		p := parser{path: file, spec: &spec, seenUsers: map[string]bool{}}
 		if err := p.parseFile(); err != nil {
-			return Spec{}, fmt.Errorf("--provision-file: %w", err)
+			return Spec{}, fmt.Errorf("--provision-file (RONDO_PROVISION_FILE): %w", err)
 		}
 	}
 	return spec, nil
 }
 
 func (s *Spec) addUser(name string, grants []auth.Grant, passwordFile string) error {
-	content, err := os.ReadFile(passwordFile)
+	content, err := secret.ReadFile(passwordFile)
 	if err != nil {
-		return fmt.Errorf("read the password of user %s: %w", name, err)
+		// Health shows this error, so it omits the path, which may be a password in the wrong place.
+		return fmt.Errorf("read the password file of user %s: %w", name, errors.Unwrap(err))
 	}
 	user, err := auth.User{Name: name}.WithPassword(strings.TrimSpace(string(content)))
 	if err != nil {
@@ -68,8 +76,11 @@ func (s *Spec) addUser(name string, grants []auth.Grant, passwordFile string) er
 
 // parser adds the contents of one file to a Spec.
 type parser struct {
-	path string
-	spec *Spec
+	path      string
+	spec      *Spec
+	seenUsers map[string]bool // including those that are skipped
+
+	lastBucket string // the name of the preceding bucket, or ""
 }
 
 func (p *parser) errorAt(node *yaml.Node, format string, args ...any) error {
@@ -77,7 +88,7 @@ func (p *parser) errorAt(node *yaml.Node, format string, args ...any) error {
 }
 
 func (p *parser) parseFile() error {
-	content, err := os.ReadFile(p.path)
+	content, err := secret.ReadFile(p.path)
 	if err != nil {
 		return err
 	}
@@ -97,21 +108,38 @@ func (p *parser) parseFile() error {
 	}
 }
 
-// forEachField calls visit for each field of a mapping, which may be null.
+// forEachField is forEachPair for a mapping whose keys must be unique.
 func (p *parser) forEachField(mapping *yaml.Node, visit func(key, value *yaml.Node) error) error {
+	seen := map[string]bool{}
+	return p.forEachPair(mapping, func(key, value *yaml.Node) error {
+		if seen[key.Value] {
+			return p.errorAt(key, "%q is given twice", key.Value)
+		}
+		seen[key.Value] = true
+		return visit(key, value)
+	})
+}
+
+// forEachEntry parses each entry of a section, and records the errors in the Spec.
+func (p *parser) forEachEntry(section *yaml.Node, parse func(name, definition *yaml.Node) error) error {
+	return p.forEachPair(section, func(name, definition *yaml.Node) error {
+		if err := parse(name, definition); err != nil {
+			p.spec.invalid = append(p.spec.invalid, err)
+		}
+		return nil
+	})
+}
+
+// forEachPair calls visit for each field of a mapping, which may be null.
+func (p *parser) forEachPair(mapping *yaml.Node, visit func(key, value *yaml.Node) error) error {
 	if mapping.Tag == "!!null" {
 		return nil
 	}
 	if mapping.Kind != yaml.MappingNode {
 		return p.errorAt(mapping, `expected fields of the form "name: value"`)
 	}
-	seen := map[string]bool{}
 	for i := 0; i < len(mapping.Content); i += 2 {
 		key := resolveAlias(mapping.Content[i])
-		if seen[key.Value] {
-			return p.errorAt(key, "%q is given twice", key.Value)
-		}
-		seen[key.Value] = true
 		if err := visit(key, resolveAlias(mapping.Content[i+1])); err != nil {
 			return err
 		}
@@ -129,21 +157,38 @@ func resolveAlias(node *yaml.Node) *yaml.Node {
 func (p *parser) parseSection(key, value *yaml.Node) error {
 	switch key.Value {
 	case "buckets":
-		return p.forEachField(value, p.parseBucket)
+		return p.forEachEntry(value, p.parseBucket)
 	case "users":
-		return p.forEachField(value, p.parseUser)
+		return p.forEachEntry(value, p.parseUser)
 	}
 	return p.errorAt(key, "unknown section %q: use buckets or users", key.Value)
 }
 
+// isStraySetting reports whether an entry is not a bucket, but a setting that lacks indentation.
+func isStraySetting(name, definition *yaml.Node) bool {
+	if definition.Kind == yaml.MappingNode || definition.Tag == "!!null" {
+		return false
+	}
+	_, err := call.DecodeMergePatch[api.Bucket](fmt.Appendf(nil, "{%q:null}", name.Value), "")
+	return err == nil
+}
+
 func (p *parser) parseBucket(name, definition *yaml.Node) error {
+	if p.lastBucket != "" && isStraySetting(name, definition) {
+		p.spec.buckets[p.lastBucket] = nil // or it would be created without this setting
+		return p.errorAt(name, "bucket %s: indent %s further than the name of the bucket", p.lastBucket, name.Value)
+	}
+	p.lastBucket = ""
 	if err := call.CheckBucketName(name.Value); err != nil {
 		return p.errorAt(name, "%s", problem.Detail(err))
 	}
 	if strings.HasSuffix(name.Value, api.RecoveredSuffix) {
 		return p.errorAt(name, "a bucket of recovered writes cannot be provisioned: use another name")
 	}
-	if _, exists := p.spec.buckets[name.Value]; exists {
+	p.lastBucket = name.Value
+	_, exists := p.spec.buckets[name.Value]
+	p.spec.buckets[name.Value] = nil // until it has proved valid
+	if exists {
 		return p.errorAt(name, "bucket %s is given twice", name.Value)
 	}
 
@@ -167,7 +212,7 @@ func (p *parser) parseBucket(name, definition *yaml.Node) error {
 
 	settings, err := parseSettings(fields)
 	if err == nil {
-		p.spec.buckets[name.Value] = settings
+		p.spec.buckets[name.Value] = &settings
 		return nil
 	}
 	// Blame the field that causes the same error on its own. Otherwise the combination is invalid.
@@ -198,9 +243,14 @@ func (p *parser) parseUser(name, definition *yaml.Node) error {
 	if err := auth.CheckNewUserName(name.Value); err != nil {
 		return p.errorAt(name, "%v", err)
 	}
-	if _, exists := p.spec.users.User(name.Value); exists {
-		return p.errorAt(name, "user %s is already declared, earlier in this file or by --admin-password-file", name.Value)
+	if p.seenUsers[name.Value] {
+		p.spec.users = *p.spec.users.Without(name.Value) // the first entry may grant more than was meant
+		return p.errorAt(name, "user %s is given twice", name.Value)
 	}
+	if _, exists := p.spec.users.User(name.Value); exists {
+		return p.errorAt(name, "user %s is already declared by --admin-password-file (RONDO_ADMIN_PASSWORD_FILE)", name.Value)
+	}
+	p.seenUsers[name.Value] = true
 
 	var grants []auth.Grant
 	var passwordFile string
@@ -213,7 +263,8 @@ func (p *parser) parseUser(name, definition *yaml.Node) error {
 			passwordFile = value.Value
 			return nil
 		}
-		return p.errorAt(key, "unknown field %q: a user has grants and password_file", key.Value)
+		field, _, _ := strings.Cut(key.Value, ":") // without a space, YAML takes a password for part of the name
+		return p.errorAt(key, "unknown field %q: a user has grants and password_file", field)
 	})
 	if err != nil {
 		return err

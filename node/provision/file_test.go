@@ -27,6 +27,7 @@ func TestValidFiles(t *testing.T) {
 		"":                                0,
 		"---\n# nothing":                  0,
 		"buckets: {}\nusers:":             0,
+		"buckets: {a: , index: , n: {}}":  3,
 		`{"buckets":{"a":{"w":5,"n":5}}}`: 1,
 		"buckets:\n a: &x {ttl: 7d}\n b: *x\n c:":               3,
 		"buckets: {a: }\n---\nbuckets: {b: }":                   2,
@@ -34,30 +35,54 @@ func TestValidFiles(t *testing.T) {
 	} {
 		spec, err := load(t, text)
 		assert.NoError(t, err, text)
+		assert.NoError(t, spec.Check(), text)
 		assert.Len(t, spec.buckets, buckets, text)
 	}
 }
 
-func TestErrorsNameTheLine(t *testing.T) {
+func TestMalformedFilesAreRefused(t *testing.T) {
+	for text, want := range map[string]string{
+		"buckets:\n\ta:": "line 2",
+		"\nbukets:":      "p.yaml:2: unknown section",
+		"buckets:\n - a": "p.yaml:2: expected fields",
+	} {
+		_, err := load(t, text)
+		assert.ErrorContains(t, err, want)
+	}
+}
+
+func TestInvalidEntriesAreSkipped(t *testing.T) {
 	for _, test := range []struct{ text, want string }{
-		{"buckets:\n\ta:", "line 2"},
-		{"\nbukets:", "p.yaml:2: unknown section"},
-		{"buckets:\n - a", "p.yaml:2: expected fields"},
-		{"buckets:\n a:\n a:", `p.yaml:3: "a" is given twice`},
+		{"buckets:\n a:\n a:", "p.yaml:3: bucket a is given twice"},
+		{"users:\n a: {password_file: strong, grants: [admin]}\n a:", "p.yaml:3: user a is given twice"},
+		{"buckets:\n a:\n consistency: linearizable", "p.yaml:3: bucket a: indent consistency"},
+		{"buckets:\n a:\n  w: 1\n index: [b]\n ttl: 1h", "p.yaml:5: bucket a: indent ttl"},
+		{"buckets:\n ttl: 1h", "p.yaml:2: expected fields"},
 		{"buckets:\n a/b:", "p.yaml:2: "},
 		{"buckets:\n a:\n  w: 1\n  tll: 1h", `p.yaml:4: bucket a: "tll": unknown field`},
 		{"buckets:\n a:\n  resolve: last\n  w: 1", "p.yaml:3: bucket a: resolve="},
 		{"buckets:\n a:\n  consistency: linearizable\n  w: 1", "p.yaml:2: bucket a"},
 		{"users:\n a:\n  password: hunter2", `p.yaml:3: unknown field "password"`},
+		{"users:\n a: {password:hunter2}", `p.yaml:2: unknown field "password"`},
 		{"users:\n a:\n  grants:\n  - read b\n  - wirte b", "p.yaml:5: "},
 		{"users:\n a: {password_file: strong}", "p.yaml:2: user a needs"},
 		{"users:\n a: {password_file: weak, grants: [admin]}", "p.yaml:2: weak: the password must have 32"},
-		{"users:\n a: {password_file: missing, grants: [admin]}", "p.yaml:2: read the password"},
+		{"users:\n a: {password_file: hunter2, grants: [admin]}", "p.yaml:2: read the password"},
 		{"users:\n a: {password_file: admin, grants: [admin]}", "p.yaml:2: user a would have the same password"},
 		{"users:\n admin: {password_file: strong, grants: [admin]}", "p.yaml:2: user admin is already declared"},
 	} {
-		_, err := load(t, test.text)
-		require.ErrorContains(t, err, test.want)
-		assert.NotContains(t, err.Error(), "hunter2")
+		spec, err := load(t, test.text+"\n---\nbuckets: {good: }")
+		require.NoError(t, err)
+		require.ErrorContains(t, spec.Check(), test.want)
+		assert.NotContains(t, spec.Check().Error(), "hunter2")
+		assert.Nil(t, spec.buckets["a"], test.text)
+		assert.NotNil(t, spec.buckets["good"], test.text)
+		assert.Len(t, spec.users.Users(), 1, "only admin must remain of %q", test.text)
 	}
+}
+
+func TestBucketCanBeExcludedFromBackups(t *testing.T) {
+	spec, err := load(t, "buckets:\n cache: {backup: false}")
+	require.NoError(t, err)
+	assert.True(t, spec.buckets["cache"].NoBackup)
 }

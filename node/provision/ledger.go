@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -37,21 +38,6 @@ func readLedger(layout *ring.Layout) (*ledger, error) {
 	return l, nil
 }
 
-// covers reports whether everything in a Spec has been applied.
-func (l *ledger) covers(spec *Spec) bool {
-	for name := range spec.buckets {
-		if !l.Buckets[name].Done {
-			return false
-		}
-	}
-	for _, user := range spec.users.Users() {
-		if len(l.newGrants(user)) > 0 { // every declared user has a grant
-			return false
-		}
-	}
-	return true
-}
-
 // newGrants returns the grants of a declared user that have never been applied.
 func (l *ledger) newGrants(declared auth.User) []auth.Grant {
 	return slices.DeleteFunc(slices.Clone(declared.Grants), func(grant auth.Grant) bool {
@@ -59,20 +45,51 @@ func (l *ledger) newGrants(declared auth.User) []auth.Grant {
 	})
 }
 
-// applyUser records a declared user, and returns the list with whatever is new about that user.
+// applyUser records a declared user, and returns the list with whatever is new about that user. If it
+// fails, it records nothing.
 func (l *ledger) applyUser(users *auth.List, declared auth.User) (*auth.List, error) {
 	_, wasApplied := l.Users[declared.Name]
 	grants := l.newGrants(declared)
+	current, exists := users.User(declared.Name)
+	var err error
+	switch {
+	case exists:
+		users, err = users.With(current.WithGrants(slices.Concat(current.Grants, grants), current.Expires))
+	case !wasApplied: // otherwise it was removed since
+		users, err = users.With(declared)
+	}
+	if err != nil {
+		return nil, err
+	}
+
 	for _, grant := range grants {
 		l.Users[declared.Name] = append(l.Users[declared.Name], grant.String())
 	}
+	return users, nil
+}
 
-	current, exists := users.User(declared.Name)
-	switch {
-	case exists:
-		return users.With(current.WithGrants(slices.Concat(current.Grants, grants), current.Expires))
-	case wasApplied: // and removed since
-		return users, nil
+// ledgerUpdate modifies a ledger, and returns the users that go with it.
+type ledgerUpdate func(*ledger, *auth.List) *auth.List
+
+// changedParts returns the parts of a layout after the update, or errNothingToDo if the ledger stays
+// the same.
+func (update ledgerUpdate) changedParts(layout *ring.Layout) (map[ring.Part][]byte, error) {
+	applied, err := readLedger(layout)
+	if err != nil {
+		return nil, err
 	}
-	return users.With(declared)
+	users, err := auth.Decode(layout.Part(ring.Users))
+	if err != nil {
+		return nil, err
+	}
+	users = update(applied, users)
+
+	encoded, err := json.Marshal(applied)
+	if err != nil {
+		return nil, err
+	}
+	if bytes.Equal(encoded, layout.Part(ring.Provisioned)) {
+		return nil, errNothingToDo
+	}
+	return map[ring.Part][]byte{ring.Provisioned: encoded, ring.Users: users.Encode()}, nil
 }

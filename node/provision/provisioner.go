@@ -1,9 +1,7 @@
 package provision
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,11 +21,13 @@ const (
 	pollInterval = 100 * time.Millisecond // while the node waits for its cluster
 	maxBackoff   = 5 * time.Second        // after a failed attempt
 	stepTimeout  = 10 * time.Second       // for one bucket, or one change of the ledger
+	readyAfter   = 15 * time.Second       // of failed attempts, the node serves without what is missing
 )
 
 var (
 	errNotInCluster = errors.New("waiting for the cluster")
 	errNothingToDo  = errors.New("nothing to do") // ends a change without a proposal
+	errInvalidEntry = errors.New("its entry is invalid")
 )
 
 // Membership is this node's view of the cluster.
@@ -56,57 +56,83 @@ type Config struct {
 
 // Provisioner applies a Spec to the cluster. It is safe for concurrent use.
 type Provisioner struct {
-	config  Config
-	waiting atomic.Pointer[string] // why the Spec has not been applied yet; nil once it has
+	config   Config
+	ready    atomic.Bool              // the node no longer waits for provisioning
+	done     atomic.Bool              // nothing is left to apply
+	failures atomic.Pointer[[]string] // of the last attempt
+
+	loggedDifferences bool // used only by Run
 }
 
 // New returns a provisioner. It starts nothing.
 func New(config Config) *Provisioner {
 	p := &Provisioner{config: config}
-	if len(config.Spec.buckets) > 0 || config.Spec.HasUsers() {
-		p.waiting.Store(new("provisioning buckets and users"))
-	}
+	isEmpty := len(config.Spec.buckets) == 0 && !config.Spec.HasUsers()
+	p.ready.Store(isEmpty)
+	p.done.Store(isEmpty)
+	p.failures.Store(new([]string))
 	return p
 }
 
-// Ready reports whether the Spec has been applied, and if not, why. It never blocks.
+// Ready reports whether every entry has been applied or skipped, and if not, why. It never blocks.
 func (p *Provisioner) Ready() (ok bool, reason string) {
-	if reason := p.waiting.Load(); reason != nil {
-		return false, *reason
+	if !p.ready.Load() {
+		return false, "provisioning buckets and users"
 	}
 	return true, ""
 }
 
+// Warnings describes each entry that is skipped, and what to do about it. It never blocks.
+func (p *Provisioner) Warnings() []string {
+	var warnings []string
+	for _, err := range p.config.Spec.invalid {
+		warnings = append(warnings, fmt.Sprintf("an entry of the provisioning file is skipped: %v; correct it, and restart the node", err))
+	}
+	if !p.ready.Load() {
+		return warnings
+	}
+	return append(warnings, *p.failures.Load()...)
+}
+
 // IsPending reports whether a bucket is yet to be created. Requests for its keys must be refused until
-// then, because the first write would make its default settings permanent. It is cheap once Ready.
+// then, because the first write would make its default settings permanent. It is cheap for a bucket
+// that has settings, and for all buckets once nothing is left to apply.
 func (p *Provisioner) IsPending(name string) bool {
-	if p.waiting.Load() == nil {
+	if p.done.Load() {
 		return false
 	}
-	if _, declared := p.config.Spec.buckets[name]; !declared {
+	if _, declared := p.config.Spec.buckets[name]; !declared || !p.config.Buckets.Entry(name).UsesDefaults {
 		return false
 	}
 	return !errors.Is(p.checkUncreated(name), errNothingToDo)
 }
 
-// Run applies the Spec, and returns when it has succeeded or ctx ends.
+// Run applies the Spec, and returns when nothing is left to apply or ctx ends. It keeps trying the
+// entries that it has skipped, because an operator may remove the obstacle with the API.
 func (p *Provisioner) Run(ctx context.Context) {
+	for _, err := range p.config.Spec.invalid {
+		p.config.Logger.Warn("skipping an invalid entry of the provisioning file", "error", err)
+	}
 	backoff := pacing.Backoff{Initial: pollInterval, Max: maxBackoff}
-	for p.waiting.Load() != nil {
-		err := p.apply(ctx)
-		if err == nil {
-			p.waiting.Store(nil)
-			return
-		}
+	inClusterSince := time.Now()
+	for !p.done.Load() {
+		failures, err := p.apply(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		pause := pollInterval
-		if !errors.Is(err, errNotInCluster) {
-			// /readyz is public, so only the log names buckets and users.
-			p.waiting.Store(new("provisioning buckets and users has failed and is being retried: see the log"))
-			p.config.Logger.Warn("cannot provision buckets and users; retrying", "error", err)
+		switch {
+		case errors.Is(err, errNotInCluster):
+			inClusterSince = time.Now()
+		case err != nil:
+			p.recordFailures([]string{fmt.Sprintf("cannot provision buckets and users: %v", err)})
+			p.ready.CompareAndSwap(false, time.Since(inClusterSince) >= readyAfter)
 			pause = backoff.Next()
+		default:
+			p.recordFailures(failures)
+			p.ready.Store(true)
+			p.done.Store(len(failures) == 0)
+			pause = maxBackoff
 		}
 		if pacing.Sleep(ctx, pause) != nil {
 			return
@@ -114,38 +140,52 @@ func (p *Provisioner) Run(ctx context.Context) {
 	}
 }
 
-// apply makes one attempt. It continues where any earlier one has stopped, on whichever node.
-func (p *Provisioner) apply(ctx context.Context) error {
-	applied, err := p.currentLedger()
+// recordFailures saves the failures of an attempt for Warnings, and logs the new ones.
+func (p *Provisioner) recordFailures(failures []string) {
+	previous := *p.failures.Swap(&failures)
+	for _, failure := range failures {
+		if !slices.Contains(previous, failure) {
+			p.config.Logger.Warn("provisioning is incomplete; retrying", "reason", failure)
+		}
+	}
+}
+
+// apply makes one attempt, and describes the entries that it has skipped. It continues where any
+// earlier attempt has stopped, on whichever node.
+func (p *Provisioner) apply(ctx context.Context) (failures []string, err error) {
+	before, err := p.currentLedger()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if applied.covers(p.config.Spec) {
-		return p.logDifferences()
-	}
-	if ready, _ := p.config.Membership.Ready(); !ready {
-		return errNotInCluster
-	}
-
 	if err := p.updateLedger(ctx, p.recordBuckets); err != nil {
-		return err
+		return nil, err
 	}
-	for _, name := range slices.Sorted(maps.Keys(p.config.Spec.buckets)) {
-		if err := p.createBucket(ctx, name); err != nil && !errors.Is(err, errNothingToDo) {
-			return fmt.Errorf("bucket %s: %w", name, err)
-		}
-	}
-	if err := p.updateLedger(ctx, p.completeBucketsAndAddUsers); err != nil {
-		return err
-	}
-	p.config.Agreement.AwaitLayoutPropagation(ctx)
 
-	for _, user := range p.config.Spec.users.Users() {
-		if grants := applied.newGrants(user); len(grants) > 0 {
-			p.config.Logger.Info("recorded the grants of a user as provisioned", "user", user.Name, "grants", fmt.Sprint(grants))
+	var existing []string
+	for _, name := range slices.Sorted(maps.Keys(p.config.Spec.buckets)) {
+		err := p.createBucket(ctx, name)
+		switch {
+		case err == nil || errors.Is(err, errNothingToDo):
+			existing = append(existing, name)
+		case errors.Is(err, errInvalidEntry) || p.ready.Load():
+			failures = append(failures, fmt.Sprintf("bucket %s is not provisioned: %v; requests for its keys are refused until it has settings, from the file or from PUT /v1/buckets/%s", name, err, name))
+		default:
+			return nil, fmt.Errorf("bucket %s: %w", name, err) // probably temporary, so its users wait
 		}
 	}
-	return p.logDifferences()
+
+	var refusedUsers []string
+	err = p.updateLedger(ctx, func(applied *ledger, users *auth.List) *auth.List {
+		for _, name := range existing {
+			applied.Buckets[name] = bucketRecord{Done: true}
+		}
+		users, refusedUsers = p.addUsers(applied, users)
+		return users
+	})
+	if err != nil {
+		return nil, err
+	}
+	return append(failures, refusedUsers...), p.logOutcome(before)
 }
 
 func (p *Provisioner) currentLedger() (*ledger, error) {
@@ -156,62 +196,47 @@ func (p *Provisioner) currentLedger() (*ledger, error) {
 	return readLedger(layout)
 }
 
-// updateLedger changes the ledger and the users in one agreement. update modifies the former, and
-// returns the latter. If the ledger stays the same, nothing is proposed.
-func (p *Provisioner) updateLedger(ctx context.Context, update func(*ledger, *auth.List) (*auth.List, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	err := p.config.Agreement.ChangeParts(ctx, func(layout *ring.Layout) (map[ring.Part][]byte, error) {
-		applied, err := readLedger(layout)
-		if err != nil {
-			return nil, err
-		}
-		users, err := auth.Decode(layout.Part(ring.Users))
-		if err != nil {
-			return nil, err
-		}
-		users, err = update(applied, users)
-		if err != nil {
-			return nil, err
-		}
-
-		encoded, err := json.Marshal(applied)
-		if err != nil {
-			return nil, err
-		}
-		if bytes.Equal(encoded, layout.Part(ring.Provisioned)) {
-			return nil, errNothingToDo
-		}
-		return map[ring.Part][]byte{ring.Provisioned: encoded, ring.Users: users.Encode()}, nil
-	})
-	if errors.Is(err, errNothingToDo) {
+// updateLedger changes the ledger and the users in one agreement. update may be called several times.
+// If it does not change this node's copy of the ledger, no other node is contacted.
+func (p *Provisioner) updateLedger(ctx context.Context, update ledgerUpdate) error {
+	if _, err := update.changedParts(p.config.Membership.Layout()); errors.Is(err, errNothingToDo) {
 		return nil
 	}
-	return err
+	if ready, _ := p.config.Membership.Ready(); !ready {
+		return errNotInCluster
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	err := p.config.Agreement.ChangeParts(ctx, update.changedParts)
+	if err != nil && !errors.Is(err, errNothingToDo) {
+		return err
+	}
+	p.config.Agreement.AwaitLayoutPropagation(ctx)
+	return nil
 }
 
 // recordBuckets gives each declared bucket a record.
-func (p *Provisioner) recordBuckets(applied *ledger, users *auth.List) (*auth.List, error) {
+func (p *Provisioner) recordBuckets(applied *ledger, users *auth.List) *auth.List {
 	for name := range p.config.Spec.buckets {
 		if _, recorded := applied.Buckets[name]; !recorded {
 			applied.Buckets[name] = bucketRecord{Generation: p.config.Buckets.Entry(name).Generations.Current}
 		}
 	}
-	return users, nil
+	return users
 }
 
-func (p *Provisioner) completeBucketsAndAddUsers(applied *ledger, users *auth.List) (*auth.List, error) {
-	for name := range p.config.Spec.buckets {
-		applied.Buckets[name] = bucketRecord{Done: true}
-	}
+// addUsers applies the declared users, and describes those that conflict with the existing ones.
+func (p *Provisioner) addUsers(applied *ledger, users *auth.List) (_ *auth.List, failures []string) {
 	for _, declared := range p.config.Spec.users.Users() {
-		var err error
-		users, err = applied.applyUser(users, declared)
+		next, err := applied.applyUser(users, declared)
 		if err != nil {
-			return nil, err
+			failures = append(failures, fmt.Sprintf("user %s is not provisioned: %v; correct its entry and restart the node, or if another user is in the way, remove that one with DELETE /v1/users/NAME", declared.Name, err))
+			continue
 		}
+		users = next
 	}
-	return users, nil
+	return users, failures
 }
 
 // createBucket gives a bucket its declared settings, or returns errNothingToDo.
@@ -219,17 +244,24 @@ func (p *Provisioner) createBucket(ctx context.Context, name string) error {
 	if err := p.checkUncreated(name); err != nil {
 		return err
 	}
+	if ready, _ := p.config.Membership.Ready(); !ready {
+		return errNotInCluster
+	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	id, _ := p.config.Buckets.Resolve(name)
 	if held, _ := p.config.Agreement.AnyNodeEverStoredBucket(ctx, id); held {
 		return errNothingToDo // a write has created it, and resolve=lww would discard its siblings
 	}
+	settings := p.config.Spec.buckets[name]
+	if settings == nil {
+		return errInvalidEntry
+	}
 
 	// The check sees the layout on which the proposal is based, or a newer one, in which case the
 	// proposal loses.
 	err := p.config.Buckets.Update(ctx, name, func(request.Bucket) (request.Bucket, error) {
-		return p.config.Spec.buckets[name], p.checkUncreated(name)
+		return *settings, p.checkUncreated(name)
 	})
 	if err != nil {
 		return err
@@ -254,12 +286,32 @@ func (p *Provisioner) checkUncreated(name string) error {
 	return nil
 }
 
-// logDifferences warns of each declaration that is not in effect, so that none is ignored silently.
-func (p *Provisioner) logDifferences() error {
+// logOutcome logs the grants that are new in the ledger, and after the first complete attempt also the
+// differences.
+func (p *Provisioner) logOutcome(before *ledger) error {
+	applied, err := p.currentLedger()
+	if err != nil {
+		return err
+	}
+	for _, user := range p.config.Spec.users.Users() {
+		if grants := before.newGrants(user); len(grants) > len(applied.newGrants(user)) {
+			p.config.Logger.Info("recorded the grants of a user as provisioned", "user", user.Name, "grants", fmt.Sprint(grants))
+		}
+	}
+	if p.loggedDifferences {
+		return nil
+	}
+	p.loggedDifferences = true
+	return p.logDifferences(applied)
+}
+
+// logDifferences warns of each declaration that is in the ledger but not in effect, so that none is
+// ignored silently.
+func (p *Provisioner) logDifferences(applied *ledger) error {
 	log := p.config.Logger
 	for name, declared := range p.config.Spec.buckets {
-		if p.config.Buckets.Entry(name).Settings != declared {
-			log.Warn("a bucket was dropped or differs from --provision-file, and stays as it is: update the file, or use PATCH /v1/buckets/BUCKET", "bucket", name)
+		if declared != nil && applied.Buckets[name].Done && p.config.Buckets.Entry(name).Settings != *declared {
+			log.Warn("a bucket was dropped or differs from --provision-file (RONDO_PROVISION_FILE), and stays as it is: update the file, or use PATCH /v1/buckets/BUCKET", "bucket", name)
 		}
 	}
 
@@ -268,6 +320,9 @@ func (p *Provisioner) logDifferences() error {
 		return err
 	}
 	for _, declared := range p.config.Spec.users.Users() {
+		if len(applied.newGrants(declared)) > 0 {
+			continue // Warnings reports it
+		}
 		current, exists := users.User(declared.Name)
 		if !exists {
 			log.Warn("a provisioned user was removed, and is not created again: remove it from the node's settings, or use POST /v1/users/NAME", "user", declared.Name)
@@ -277,7 +332,7 @@ func (p *Provisioner) logDifferences() error {
 			log.Warn("a user's password differs from the password file, and stays as it is: to change it, use PUT /v1/users/NAME/password", "user", declared.Name)
 		}
 		if !slices.Equal(current.Grants, declared.Grants) {
-			log.Warn("a user's grants differ from --provision-file, and stay as they are: update the file, or use PUT /v1/users/NAME", "user", declared.Name)
+			log.Warn("a user's grants differ from --provision-file (RONDO_PROVISION_FILE), and stay as they are: update the file, or use PUT /v1/users/NAME", "user", declared.Name)
 		}
 	}
 	return nil

@@ -1,0 +1,147 @@
+package node
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/txn"
+)
+
+// incrementOnce adds 1 to the key "count" of a bucket, in a transaction with an idempotency key.
+func (a *apiTest) incrementOnce(node, bucket, idempotencyKey string, header ...string) apiResponse {
+	body := fmt.Sprintf(`[{"bucket":%q,"patch":"count","value":{"n":{"$add":1}}}]`, bucket)
+	return a.call(node, http.MethodPost, "txn", body, append(header, "Idempotency-Key", idempotencyKey)...)
+}
+
+func TestTxnTokenIsAnyStringOfOneUser(t *testing.T) {
+	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+		for _, key := range []string{"f47ac10b-58cc-4372-a567-0e02b2c3d479", "order 17/ü", strings.Repeat("k", 2000)} {
+			var copies sync.WaitGroup
+			for _, node := range []string{"n1", "n2", "n3"} {
+				copies.Go(func() { assert.Equal(t, http.StatusOK, a.incrementOnce(node, "b", key).Status) })
+			}
+			copies.Wait()
+		}
+		a.wantValue("n1", "kv/b/count", `{"n":3}`)
+
+		for _, user := range []string{"ann", "bob"} {
+			credentials := a.addUser(user, "write b")
+			assert.False(t, a.incrementOnce("n1", "b", "same", credentials...).Replayed, user)
+			assert.True(t, a.incrementOnce("n1", "b", "same", credentials...).Replayed, user)
+		}
+	})
+}
+
+// There are more transactions than the request history of a key can hold.
+func TestTxnTokenOnHotKey(t *testing.T) {
+	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+		const count = 1030
+		for i := range count {
+			require.Equal(t, http.StatusOK, a.incrementOnce("n1", "b", fmt.Sprint(i)).Status)
+		}
+		a.do("clock n1 +9m", "clock n2 +9m", "clock n3 +9m")
+		assert.True(t, a.incrementOnce("n2", "b", "0").Replayed)
+		a.wantValue("n1", "kv/b/count", fmt.Sprintf(`{"n":%d}`, count))
+
+		a.do("clock n1 +11m", "clock n2 +11m", "clock n3 +11m")
+		assert.False(t, a.incrementOnce("n2", "b", "0").Replayed, "after its TTL")
+		a.wantValue("n1", "kv/b/count", fmt.Sprintf(`{"n":%d}`, count+1))
+	})
+}
+
+func TestTxnTokenWithOtherBuckets(t *testing.T) {
+	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+		const fiveReplicas = `{"consistency":"linearizable","n":5}`
+		a.createBucket("three", linearizableSettings)
+		a.createBucket("five", fiveReplicas)
+		require.Equal(t, http.StatusOK, a.incrementOnce("n1", "b", "key").Status)
+		for _, bucket := range []string{"three", "five"} {
+			assert.Contains(t, a.incrementOnce("n1", bucket, "key").Detail, "different body", bucket)
+			a.wantValue("n1", "kv/"+bucket+"/count", "404 key_not_found")
+		}
+
+		a.ok("n1", http.MethodDelete, "buckets/b?drop=true", "")
+		a.createBucket("b", fiveReplicas)
+		assert.True(t, a.incrementOnce("n1", "b", "key").Replayed, "after a drop")
+		a.wantValue("n1", "kv/b/count", "404 key_not_found")
+	})
+}
+
+// The coordinator's clock is behind by more than the TTLs of the lease and of the token.
+func TestTxnTTLCountsFromTheLeadersClock(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		r.skew = -time.Hour
+		lease := r.write("y", request.Value{Patch: true, Bytes: []byte(`{"n":1}`), TTL: 3 * time.Second})
+		req := txn.Request{Operations: []txn.Operation{lease}, Token: &txn.Token{Name: "token"}}
+		r.mustTransact(req)
+		time.Sleep(2 * time.Second)
+		r.want(10, 1)
+		time.Sleep(time.Second)
+		r.want(10, 0)
+		assert.True(t, r.mustTransact(req).Replayed)
+	})
+}
+
+func TestTxnIsIndexedWhenAcknowledged(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		r.ok("n1", http.MethodPatch, "buckets/b", `{"index":["n"]}`)
+		r.do("wait 3s")
+		wantIndexed := func(n int) {
+			t.Helper()
+			assert.Len(t, r.ok("n3", http.MethodGet, fmt.Sprint("kv/b?by=n&is=", n), "").Keys, 2)
+		}
+		req := r.increment("y", "z")
+		r.coordinator.lose("release")
+		r.mustTransact(req)
+		wantIndexed(1)
+
+		// The retry gets no lock but that of the token, so only its reads can complete the original.
+		req.Token = &txn.Token{Name: "token"}
+		r.leaveUnreleased(req)
+		r.coordinator.set(func(m txnMessage) *request.Error {
+			if m.key.Bucket == r.key("y").Bucket && m.kind != "read" {
+				return request.Reject(api.CodeContention, "the key is busy")
+			}
+			return m.deliver()
+		})
+		assert.True(t, r.mustTransact(req).Replayed)
+		wantIndexed(2)
+
+		r.coordinator.lose("read")
+		r.mustFail(req, time.Second, api.CodeQuorumTimeout, api.Unknown)
+	})
+}
+
+// Slots, tokens and their tombstones are no changes for a backup, even those that a node finds at its start.
+func TestTxnTokensAreNotInDigests(t *testing.T) {
+	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+		wantOneSector := func(when string) {
+			a.do("wait 1s")
+			in := a.s.hosts[0].running()
+			id, _ := in.buckets.Resolve("b")
+			digests, err := in.coordinator.Digests(t.Context(), id, 0)
+			require.NoError(t, err)
+			used := slices.DeleteFunc(digests.Sectors, func(s api.SectorDigest) bool { return s.Digest == 0 })
+			assert.Len(t, used, 1, when)
+		}
+		for i := range 10 {
+			require.Equal(t, http.StatusOK, a.incrementOnce("n1", "b", fmt.Sprint(i)).Status)
+			a.call("n1", http.MethodPost, "txn", `[{"bucket":"b","delete":"count","context":"none"}]`, "Idempotency-Key", fmt.Sprint("rejected", i))
+		}
+		wantOneSector("after the transactions")
+		a.restart("n2")
+		wantOneSector("after a restart")
+		a.do("wait 21s")
+		wantOneSector("after the sweep")
+	})
+}

@@ -1,0 +1,106 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/health"
+	"github.com/rondodb/rondo/peer/rpc"
+	"github.com/rondodb/rondo/ring"
+)
+
+// healthReportMethod asks a node for the problems that only it can know about.
+var healthReportMethod = rpc.Method[struct{}, health.Report]{ID: rpc.HealthReport, Timeout: time.Second}
+
+// ownWarnings lists the problems of this node itself. It must be cheap, and not block. A message says
+// what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset.
+func (in *instance) ownWarnings() []api.Warning {
+	var warnings []api.Warning
+	if problem := in.jobs.AccessProblem(); problem != "" {
+		warnings = append(warnings, api.Warning{Code: api.WarningBackupLocation, Message: problem})
+	}
+	for _, variable := range in.config.UnknownVariables {
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningUnknownSetting,
+			Message: "the unknown setting " + variable + " is ignored; correct or remove it, and restart the node (recreate it if it is a container).",
+		})
+	}
+	for _, message := range in.provisioner.Warnings() {
+		warnings = append(warnings, api.Warning{Code: api.WarningProvisioning, Message: message + "."})
+	}
+	return warnings
+}
+
+// peerPortBlockedAfter is how long a node must be unreachable before its peer port is blamed. Gossip has
+// usually declared a failed node dead by then.
+const peerPortBlockedAfter = 12 * time.Second
+
+func (in *instance) healthReport() health.Report {
+	self := in.store.NodeID()
+	report := health.Report{Node: in.nodeName(self), ID: string(self), Warnings: in.ownWarnings()}
+	for _, n := range in.members.Nodes() {
+		if in.members.UDPBlocked(n.ID) {
+			report.UDPBlocked = append(report.UDPBlocked, string(n.ID))
+		}
+		if n.UnreachableFor >= peerPortBlockedAfter {
+			report.PeerPortBlocked = append(report.PeerPortBlocked, string(n.ID))
+		}
+	}
+	return report
+}
+
+func (in *instance) handleHealthReport(context.Context, ring.NodeID, struct{}) (health.Report, error) {
+	return in.healthReport(), nil
+}
+
+// Warnings lists the warnings of the cluster, and of all nodes that respond. The health summary itself
+// names the members that do not.
+func (in *instance) Warnings(ctx context.Context) []api.Warning {
+	var reports []health.Report
+	for _, result := range healthReportMethod.Survey(ctx, in.rpc, in.nodesToQuery(), struct{}{}) {
+		if result.Err == nil {
+			reports = append(reports, result.Response)
+		}
+	}
+	return in.warningsFrom(reports)
+}
+
+// countLocalWarnings counts, by code, the warnings that this node knows without asking others. It
+// includes zeros, so that the metric exists before the first problem.
+func (in *instance) countLocalWarnings() map[string]int {
+	counts := map[string]int{
+		api.WarningAutoRemoval:      0,
+		api.WarningBackup:           0,
+		api.WarningBackupLocation:   0,
+		api.WarningPeerPortBlocked:  0,
+		api.WarningProvisioning:     0,
+		api.WarningRingConflict:     0,
+		api.WarningSecurityMismatch: 0,
+		api.WarningUDPBlocked:       0,
+		api.WarningUnknownSetting:   0,
+		api.WarningVersionMismatch:  0,
+		api.WarningWritesPaused:     0,
+	}
+	for _, warning := range in.warningsFrom([]health.Report{in.healthReport()}) {
+		counts[warning.Code]++
+	}
+	return counts
+}
+
+// warningsFrom combines reports with what this node knows about the cluster.
+func (in *instance) warningsFrom(reports []health.Report) []api.Warning {
+	cluster := in.Cluster()
+	warnings := health.Warnings(&cluster, reports)
+	if in.Layout() == nil || in.OutOfService() {
+		return warnings // it does not know the current state of the backups
+	}
+	if in.pauses.IsPaused() {
+		const message = "Writes to linearizable buckets are paused for a consistent backup."
+		warnings = append(warnings, api.Warning{Code: api.WarningWritesPaused, Nodes: []string{}, Message: message})
+	}
+	if message := in.jobs.Status().Message; message != "" {
+		warnings = append(warnings, api.Warning{Code: api.WarningBackup, Nodes: []string{}, Message: message})
+	}
+	return warnings
+}
