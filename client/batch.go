@@ -139,37 +139,40 @@ func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 // GetAll reads any number of keys in batches, and yields them in order. As with Get, a key that
 // does not exist has no versions. A key that could not be read is yielded with its own error. In a
 // session, each read is at least as new as what the session has seen. GetAll refuses the same
-// options as Batch.
+// options as Batch. It holds the values of one response at a time.
 func (c *Client) GetAll(ctx context.Context, bucket string, keys []string) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
 		// Once a whole request has failed, later ones are skipped: they would only time out too.
 		failed := c.options.checkGetAll()
-		for len(keys) > 0 {
-			part := leadingDistinctKeys(keys)
-			found := make([]*api.Object, len(part))
-			errs := make([]error, len(part))
-			if failed == nil {
-				failed = c.getBatch(ctx, bucket, part, found, errs)
-			}
-			for i, key := range part {
-				if found[i] == nil {
-					found[i] = &api.Object{Bucket: bucket, Key: api.Key(key)}
-					errs[i] = cmp.Or(failed, errs[i])
-				}
-				if !yield(found[i], errs[i]) {
+		limit := api.MaxBatch
+		for len(keys) > 0 && failed == nil {
+			part := leadingDistinctKeys(keys[:min(limit, len(keys))])
+			var results []api.Result
+			results, failed = c.getLeadingKeys(ctx, bucket, part)
+			for i := range results {
+				if !yield(objectOf(bucket, part[i], &results[i])) {
 					return
 				}
 			}
-			keys = keys[len(part):]
+			keys = keys[len(results):]
+			limit = min(2*limit, api.MaxBatch)
+			if len(results) < len(part) {
+				limit = max(1, len(results))
+			}
+		}
+		for _, key := range keys {
+			if !yield(&api.Object{Bucket: bucket, Key: api.Key(key)}, failed) {
+				return
+			}
 		}
 	}
 }
 
-// leadingDistinctKeys returns the longest prefix of keys that fits in one batch and has no duplicates.
+// leadingDistinctKeys returns the longest prefix of keys that has no duplicates.
 func leadingDistinctKeys(keys []string) []string {
 	seen := map[string]bool{}
 	for i, key := range keys {
-		if seen[key] || i == api.MaxBatch {
+		if seen[key] {
 			return keys[:i]
 		}
 		seen[key] = true
@@ -177,37 +180,22 @@ func leadingDistinctKeys(keys []string) []string {
 	return keys
 }
 
-// getBatch reads keys into found and errs. It requests keys again whose values did not fit in the
-// response.
-func (c *Client) getBatch(ctx context.Context, bucket string, keys []string, found []*api.Object, errs []error) error {
-	left := make([]int, len(keys))
-	for i := range left {
-		left[i] = i
+// getLeadingKeys reads keys in one batch, and returns the results before the first value that did not fit
+// in the response. A single key always has a result.
+func (c *Client) getLeadingKeys(ctx context.Context, bucket string, keys []string) ([]api.Result, error) {
+	operations := make([]api.Operation, len(keys))
+	for i, key := range keys {
+		operations[i] = api.Operation{Get: true, Key: api.Key(key)}
 	}
-	for len(left) > 0 {
-		operations := make([]api.Operation, len(left))
-		for i, at := range left {
-			operations[i] = api.Operation{Get: true, Key: api.Key(keys[at])}
-		}
-		results, err := c.Batch(ctx, bucket, operations)
-		if err != nil {
-			return err
-		}
-		var again []int
-		for i, at := range left {
-			if results[i].Code == api.CodeTooLarge {
-				again = append(again, at)
-				errs[at] = &Error{Problem: results[i].Problem}
-				continue
-			}
-			found[at], errs[at] = objectOf(bucket, keys[at], &results[i])
-		}
-		if len(again) == len(left) {
-			return nil // no progress; errs has the reasons
-		}
-		left = again
+	results, err := c.Batch(ctx, bucket, operations)
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	omitted := slices.IndexFunc(results, func(result api.Result) bool { return result.Code == api.CodeTooLarge })
+	if omitted < 0 || len(keys) == 1 {
+		return results, nil
+	}
+	return results[:omitted], nil
 }
 
 // objectOf converts the result of a batched get to the form that Get returns.

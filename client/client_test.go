@@ -126,7 +126,7 @@ func TestRequestCarriesOptions(t *testing.T) {
 	}
 	w, err := c.With(o).Put(t.Context(), "b", "k", []byte("\x00v"))
 	require.NoError(t, err)
-	want := "dw=0&receipt=full&return=value&sloppy=false&timeout=3s&ttl=24h0m0s&w=all"
+	want := "dw=0&receipt=full&return=value&sloppy=false&ttl=24h0m0s&w=all&timeout=3s"
 	assert.Equal(t, want, got.URL.RawQuery)
 	assert.Equal(t, http.MethodPut, got.Method)
 	assert.Equal(t, "\x00v", string(body))

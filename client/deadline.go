@@ -49,15 +49,23 @@ func (r *Request) needsDeadline() bool {
 // encodeQuery returns the query string of a request to a node. A write gets the deadline of ctx.
 func (c *Client) encodeQuery(ctx context.Context, node int, r *Request) string {
 	query := r.Query.Encode()
+	if timeout := c.nodeTimeout(ctx); r.Timed && timeout > 0 && !r.Query.Has("timeout") {
+		query = appendParameter(query, "timeout", min(max(timeout, minTimeout), maxTimeout).String())
+	}
 	deadline, hasDeadline := ctx.Deadline()
 	if !hasDeadline || c.omitDeadlines || !r.needsDeadline() {
 		return query
 	}
+	offset := time.Duration(c.clocks[node].offset.Load())
+	return appendParameter(query, "deadline", deadline.Add(offset).Add(deadlineMargin).UTC().Format("2006-01-02T15:04:05.000Z"))
+}
+
+// appendParameter adds a parameter whose value needs no escaping.
+func appendParameter(query, name, value string) string {
 	if query != "" {
 		query += "&"
 	}
-	offset := time.Duration(c.clocks[node].offset.Load())
-	return query + "deadline=" + deadline.Add(offset).Add(deadlineMargin).UTC().Format("2006-01-02T15:04:05.000Z")
+	return query + name + "=" + value
 }
 
 // isDeadlineRefusal reports whether a write was not started because its deadline had passed. If the client

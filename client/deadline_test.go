@@ -112,3 +112,17 @@ func TestCallersDeadlineIsKept(t *testing.T) {
 		}
 	})
 }
+
+func TestShortContextBecomesTheTimeout(t *testing.T) {
+	for limit, want := range map[time.Duration]string{time.Second: "1.001s", time.Minute: ""} {
+		synctest.Test(t, func(t *testing.T) {
+			c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+				assert.Equal(t, want, r.URL.Query().Get("timeout"), "with a context of %v", limit)
+				success(w, r)
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			assert.NoError(t, put(ctx, c))
+		})
+	}
+}

@@ -127,6 +127,13 @@ func IsPreconditionFailed(err error) bool {
 	return errors.As(err, &e) && e.Code == api.CodePreconditionFailed
 }
 
+// IsOutOfBounds reports whether a patch or a transaction was rejected because the result of an "$add"
+// would violate its "$min" or "$max". It is false if an earlier attempt may still be applied.
+func IsOutOfBounds(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && e.Code == api.CodeOutOfBounds && e.Outcome == api.NotApplied
+}
+
 // errorFromResponse converts an unsuccessful response to an Error. If the body is not a problem
 // document, its text becomes the detail.
 func errorFromResponse(from string, r Request, resp *http.Response, body []byte) *Error {

@@ -203,7 +203,7 @@ func (f *failover) pollBytesReceived() bool {
 }
 
 func (f *failover) hasNext(ctx context.Context) bool {
-	return len(f.attempts) < len(f.order) && ctx.Err() == nil
+	return len(f.attempts) < len(f.order) && ctx.Err() == nil && !f.request.isTooOldToResend()
 }
 
 func (f *failover) startNext(ctx context.Context) *attempt {

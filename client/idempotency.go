@@ -132,6 +132,7 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, write *idempotentWrit
 			write.issued = time.Now()
 		}
 		r.Header.Set(idempotencyKeyHeader, write.key)
+		r.keyIssued = write.issued.Round(0)
 		err := c.Do(ctx, r, out)
 		var e *Error
 		if !errors.As(err, &e) {
@@ -158,6 +159,9 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, write *idempotentWrit
 			return err
 		}
 		if !waitToRetry(ctx, try, e) {
+			return err
+		}
+		if write.uncertain && r.isTooOldToResend() {
 			return err
 		}
 	}

@@ -22,6 +22,10 @@ const keysPath = "/v1/kv/"
 // and becomes a sibling of any existing versions. In a linearizable bucket, the key must not exist.
 const NoContext = api.NoContext
 
+// Exists is the condition that a key in a linearizable bucket has a value, whatever its revision. Use
+// it as Options.IfMatch, or as the context of an operation in a batch or a transaction.
+const Exists = api.Exists
+
 // Options apply to all requests of a client; see Client.With. The zero value uses the bucket's
 // settings. Reads disregard the options that describe writes, and writes those that describe reads.
 // Otherwise, a call that cannot honor an option fails with api.CodeInvalidArgument.
@@ -49,7 +53,7 @@ type Options struct {
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
 	// exist, or must still have this Object.Context. Otherwise nothing is written, and
 	// IsPreconditionFailed reports true for the error. "" is no condition, but the context of a
-	// successful read is never empty: see NoContext.
+	// successful read is never empty: see NoContext. IfMatch also accepts Exists.
 	IfAbsent bool
 	IfMatch  string
 	// Once adds an idempotency key to each write in a linearizable bucket, so that the client can
@@ -163,7 +167,9 @@ func (c *Client) newPutRequest(bucket, key string, value []byte) Request {
 // Patch changes fields of a JSON object, in a bucket with resolve=merge. The patch is a JSON merge
 // patch (RFC 7396): null removes a field. {"$add": n} increments a counter, and concurrent
 // increments are all kept. Retrying an increment whose outcome is api.Unknown may apply it twice.
-// To name a field that begins with "$", double that character, as in "$$schema".
+//
+// Patch also works in a linearizable bucket. There, "$min" and "$max" limit the result of an addition,
+// as in {"left":{"$add":-1,"$min":0}}; see IsOutOfBounds.
 func (c *Client) Patch(ctx context.Context, bucket, key string, patch []byte) (*api.Object, error) {
 	r := c.newKeyRequest(http.MethodPatch, bucket, key)
 	r.Body = patch

@@ -23,6 +23,8 @@ const (
 	// maxLockPoll limits one long poll, during which a waiter cannot detect that its node has
 	// stalled.
 	maxLockPoll = 5 * time.Second
+	// acquireGrace is how long an attempt to take a lock may continue after its caller has given up.
+	acquireGrace = time.Second
 )
 
 // Lock is a lease-based distributed lock, stored as a key in a linearizable bucket. See
@@ -57,7 +59,8 @@ type Lock struct {
 // Options.TTL (30 s by default), and another client can acquire the lock.
 //
 // ctx limits only the wait, not how long the lock is held. Lock keeps waiting through temporary
-// errors. Clients that have waited longer usually go first, but the order is not strict.
+// errors. Clients that have waited longer usually go first, but the order is not strict. If ctx ends
+// during an attempt to create the key, Lock waits up to a second for the response, and may succeed.
 //
 // Lock refuses the options IfAbsent, IfMatch, Context, ReturnValue and FullReceipt, and a negative
 // TTL. After an error, this process may still hold the lock until the key expires.
@@ -162,6 +165,9 @@ func (l *Lock) acquire(ctx context.Context) error {
 
 // tryAcquire tries to create the key.
 func (l *Lock) tryAcquire(ctx context.Context, write *idempotentWrite) error {
+	// An interrupted attempt may still create the key, which would block everyone for a whole lease.
+	ctx, cancel := withGrace(ctx, acquireGrace)
+	defer cancel()
 	if err := l.sendAndRecordRevision(ctx, write, withHeader(l.put, "If-None-Match", "*")); err != nil {
 		return err
 	}
@@ -282,6 +288,19 @@ func (l *Lock) sendAndRecordRevision(ctx context.Context, write *idempotentWrite
 	l.revision = written.Context
 	l.lastWrite = write.issued
 	return nil
+}
+
+// withGrace returns a context that ends some time after its parent.
+func withGrace(parent context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
+	stop := context.AfterFunc(parent, func() {
+		sleep(ctx, grace)
+		cancel(context.Cause(parent))
+	})
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 // withHeader returns a copy of a request with one more header.

@@ -203,6 +203,31 @@ func TestLockWithinContext(t *testing.T) {
 	})
 }
 
+// A caller that gives up while the key is being created must not leave a lock that nobody releases.
+func TestLockFinishesItsAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newRegister()
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(200 * time.Millisecond)
+			s.ServeHTTP(w, r)
+		})
+		const patience = 100 * time.Millisecond
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		lock, err := c.Lock(ctx, "locks", "report", nil)
+		require.NoError(t, err)
+		require.NoError(t, lock.Unlock())
+
+		s.set(func() { s.silent = true })
+		ctx, cancel = context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		began := time.Now()
+		_, err = c.Lock(ctx, "locks", "other", nil)
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.Equal(t, patience+acquireGrace, time.Since(began))
+	})
+}
+
 // The first attempt acquires the lock, but its response is lost in an outage.
 func TestLockWaitsThroughAnOutage(t *testing.T) {
 	race.SkipSlow(t)

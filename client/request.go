@@ -25,6 +25,7 @@ const (
 	defaultTimeout   = 15 * time.Second // if Config.Timeout is 0
 	responseGrace    = 2 * time.Second  // extra time for the node's answer after its own timeout
 	minTimeout       = time.Millisecond // shortest timeout that a node accepts
+	usualNodeTimeout = 5 * time.Second  // the default of a node that is not configured otherwise
 	maxTimeout       = time.Minute
 	maxResponseBytes = 1 << 30 // bytes of one answer, or of one line of it
 )
@@ -46,6 +47,16 @@ type Request struct {
 	Each func(line []byte) error
 
 	txn []api.TxnOperation // the operations in Body, if the request is a transaction
+
+	// keyIssued is when the client generated the idempotency key, or zero. It has no monotonic reading,
+	// because that clock stops while the machine is suspended.
+	keyIssued time.Time
+}
+
+// isTooOldToResend reports whether the request is a transaction whose idempotency key the nodes may soon
+// forget. The other half of the TTL is for delays and clock skew.
+func (r Request) isTooOldToResend() bool {
+	return r.txn != nil && !r.keyIssued.IsZero() && time.Since(r.keyIssued) > api.TxnIdempotencyTTL/2
 }
 
 func (r Request) isReadOnly() bool { return r.ReadOnly || isRead(r.Method) }
@@ -81,11 +92,6 @@ func (r Request) longPollWait() time.Duration {
 // A write tells the node when the client will give up, so that it cannot start much later.
 func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 	r.Method = cmp.Or(r.Method, http.MethodGet)
-	if r.Timed && c.timeout > 0 {
-		query := url.Values{"timeout": {min(max(c.timeout, minTimeout), maxTimeout).String()}}
-		maps.Copy(query, r.Query)
-		r.Query = query
-	}
 	if c.about != nil {
 		query := url.Values{"node": c.about}
 		maps.Copy(query, r.Query)
@@ -99,7 +105,9 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 	limited, cancel := deadline.NewContext(ctx, time.Now().Add(c.timeLimit()+r.longPollWait()))
 	defer cancel()
 	a, err := c.send(limited, ctx.Done(), r)
-	if e, ok := errors.AsType[*Error](err); ok && r.needsDeadline() && isDeadlineRefusal(&e.Problem) {
+	e, ok := errors.AsType[*Error](err)
+	isClockWrong := ok && r.needsDeadline() && isDeadlineRefusal(&e.Problem)
+	if isClockWrong && !r.isTooOldToResend() {
 		a, err = c.withoutDeadlines().send(limited, limited.Done(), r)
 	}
 	if err != nil {
@@ -120,6 +128,20 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 		c.rotation.demote(a.node)
 	}
 	return nil
+}
+
+// nodeTimeout returns the timeout to send, or 0 for the node's default. A node must know if the caller
+// gives up sooner, or it would hand a busy key to a request that has no time left to use it.
+func (c *Client) nodeTimeout(ctx context.Context) time.Duration {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return c.timeout
+	}
+	timeLeft := max(time.Until(deadline), 0).Truncate(minTimeout) + minTimeout
+	if timeLeft >= cmp.Or(c.timeout, usualNodeTimeout) {
+		return c.timeout
+	}
+	return timeLeft
 }
 
 // timeLimit returns how long a request may take on all nodes together.

@@ -100,7 +100,9 @@ func replayedResults(operations []api.TxnOperation, revision string) []api.TxnOp
 		case api.TxnDelete:
 			results[i].Context = NoContext
 		case api.TxnCheck, api.TxnGet:
-			results[i].Context = o.Context
+			if o.Context != Exists { // which says nothing about the revision
+				results[i].Context = o.Context
+			}
 		}
 	}
 	return results

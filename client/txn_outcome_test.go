@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -24,7 +26,6 @@ func TestTransactAfterUnknownOutcome(t *testing.T) {
 		replayed  = response{200, `{"revision":"9","replayed":true}`}
 		unknown   = response{504, `{"code":"quorum_timeout","outcome":"unknown"}`}
 		contended = response{503, `{"code":"contention","outcome":"not_applied"}`}
-		forgotten = response{409, `{"code":"outcome_expired","outcome":"not_applied"}`}
 		changed   = response{412, rejected + `0}]}`}
 		created   = response{412, rejected + `1}]}`}
 	)
@@ -39,7 +40,6 @@ func TestTransactAfterUnknownOutcome(t *testing.T) {
 		"replayed":                {[]response{unknown, contended, replayed}, 1, 1, false},
 		"revision is gone":        {[]response{unknown, changed, committed}, 2, 2, false},
 		"key can be absent again": {[]response{unknown, created}, 1, 1, true},
-		"forgotten":               {[]response{unknown, forgotten}, 1, 1, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -75,6 +75,23 @@ func TestTransactAfterUnknownOutcome(t *testing.T) {
 			assert.Equal(t, api.Unknown, e.Outcome)
 		})
 	}
+}
+
+// Neither another node nor another round may get a transaction whose key the cluster is about to forget.
+func TestOldTransactionIsNotResent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		slow := func(w http.ResponseWriter, r *http.Request) {
+			assert.LessOrEqual(t, time.Since(start), api.TxnIdempotencyTTL/2)
+			w.Header().Set("Retry-After", "296")
+			time.Sleep(1500 * time.Millisecond)
+			respond(504, problemUnknown)(w, r)
+		}
+		_, err := cluster(t, slow, slow).Commit(t.Context(), []api.TxnOperation{{Action: api.TxnDelete, Bucket: "b", Key: "k"}})
+		var e *Error
+		require.ErrorAs(t, err, &e)
+		assert.Equal(t, api.Unknown, e.Outcome)
+	})
 }
 
 func TestReplayedCommit(t *testing.T) {

@@ -28,6 +28,16 @@ func SetBucket(ctx context.Context, c *client.Client, bucket string, settings ap
 	return do[api.BucketSettings](ctx, c, request, settings)
 }
 
+// RestoreBucketSettings is like SetBucket, but for an admin it works in read-only mode too.
+func RestoreBucketSettings(ctx context.Context, c *client.Client, bucket string, settings api.Bucket) (*api.BucketSettings, error) {
+	request := client.Request{
+		Method: http.MethodPut,
+		Path:   bucketsPath + "/" + url.PathEscape(bucket),
+		Query:  url.Values{"ignore_read_only": {"true"}},
+	}
+	return do[api.BucketSettings](ctx, c, request, settings)
+}
+
 // PatchBucket atomically changes some settings of a bucket, and returns the effective settings. The
 // keys of changes are the JSON field names of api.Bucket. A nil value selects the default.
 func PatchBucket(ctx context.Context, c *client.Client, bucket string, changes map[string]any) (*api.BucketSettings, error) {

@@ -17,6 +17,19 @@ func Cluster(ctx context.Context, c *client.Client) (*api.Cluster, error) {
 	return get[api.Cluster](ctx, c, "/v1/cluster")
 }
 
+// Health returns the health summary and the warnings of the cluster.
+func Health(ctx context.Context, c *client.Client) (*api.ClusterHealth, error) {
+	type response struct {
+		api.ResponseMeta
+		api.ClusterHealth
+	}
+	received, err := get[response](ctx, c, "/v1/cluster/health")
+	if err != nil {
+		return nil, err
+	}
+	return &received.ClusterHealth, nil
+}
+
 // RecordBackupTime records that a backup was completed at the given time, and returns the time of the
 // cluster's last backup. If completed is nil, it records nothing. It requires read access to all
 // buckets.
@@ -27,6 +40,20 @@ func RecordBackupTime(ctx context.Context, c *client.Client, completed *time.Tim
 	}
 	request := client.Request{Method: http.MethodPut, Path: "/v1/cluster/backup", Timed: true}
 	return do[api.LastBackup](ctx, c, request, body)
+}
+
+const lineagePath = "/v1/cluster/lineage"
+
+// Lineage returns the lineage of the cluster, as the queried node knows it.
+func Lineage(ctx context.Context, c *client.Client) (*api.Lineage, error) {
+	return get[api.Lineage](ctx, c, lineagePath)
+}
+
+// AdvanceLineage adds a mark to the lineage, which needs a majority of the members, and returns the result.
+// It requires read access to all buckets.
+func AdvanceLineage(ctx context.Context, c *client.Client) (*api.Lineage, error) {
+	request := client.Request{Method: http.MethodPost, Path: lineagePath, Timed: true}
+	return do[api.Lineage](ctx, c, request, nil)
 }
 
 // BackupSecret returns the secret that protects the metadata of encrypted backups. The first call creates

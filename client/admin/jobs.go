@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -27,7 +28,37 @@ func StartRestore(ctx context.Context, c *client.Client, id string, options api.
 	return do[api.Job](ctx, c, request, options)
 }
 
-// Jobs lists the recent backup and restore jobs.
+// BackupChangeOptions are the options of the requests that keep, release or delete a backup.
+type BackupChangeOptions struct {
+	// Force allows the change in a location that belongs to another cluster.
+	Force bool
+}
+
+func (o BackupChangeOptions) request(method, id string) client.Request {
+	request := client.Request{Method: method, Path: "/v1/backups/" + url.PathEscape(id), Timed: true}
+	if o.Force {
+		request.Query = url.Values{"force": {"true"}}
+	}
+	return request
+}
+
+// StartBackupDeletion starts to delete the backup with an ID, and does not wait for the end.
+func StartBackupDeletion(ctx context.Context, c *client.Client, id string, options BackupChangeOptions) (*api.Job, error) {
+	return do[api.Job](ctx, c, options.request(http.MethodDelete, id), nil)
+}
+
+// KeepBackup protects the backup with an ID from retention and deletion until a time, which replaces any
+// earlier one. The zero time ends the protection.
+func KeepBackup(ctx context.Context, c *client.Client, id string, until time.Time, options BackupChangeOptions) (*api.KeptBackup, error) {
+	var change api.BackupChange
+	if !until.IsZero() {
+		text := until.Format(time.RFC3339)
+		change.KeepUntil = &text
+	}
+	return do[api.KeptBackup](ctx, c, options.request(http.MethodPatch, id), change)
+}
+
+// Jobs lists the recent backups, restores and deletions that the cluster has run.
 func Jobs(ctx context.Context, c *client.Client) (*api.Jobs, error) {
 	return get[api.Jobs](ctx, c, "/v1/jobs")
 }
@@ -45,7 +76,7 @@ func CancelJob(ctx context.Context, c *client.Client, id string) (*api.Job, erro
 
 const writePausesPath = "/v1/cluster/write-pauses"
 
-// PauseWrites makes every node refuse writes for api.WritePauseLease, or fails.
+// PauseWrites makes every node refuse writes to linearizable buckets for api.WritePauseLease, or fails.
 func PauseWrites(ctx context.Context, c *client.Client) (*api.WritePause, error) {
 	request := client.Request{Method: http.MethodPost, Path: writePausesPath, Timed: true}
 	return do[api.WritePause](ctx, c, request, nil)

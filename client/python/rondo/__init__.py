@@ -15,16 +15,18 @@ from ._errors import (
     LockLostError,
     NotAppliedError,
     OutcomeUnknownError,
+    OutOfBoundsError,
     PreconditionFailedError,
     ResultExpiredError,
     RondoError,
     SiblingsError,
 )
 from ._lock import AsyncLock
-from ._model import NO_CONTEXT, Duration, Key, Level, Object, Receipt, TxnResult, Version
+from ._model import EXISTS, NO_CONTEXT, Duration, Key, Level, Object, Receipt, TxnResult, Version
 from ._operations import Check, Delete, Get, Operation, Patch, Put, Txn
 
 __all__ = [
+    "EXISTS",
     "NO_CONTEXT",
     "AsyncClient",
     "AsyncLock",
@@ -41,6 +43,7 @@ __all__ = [
     "NotAppliedError",
     "Object",
     "Operation",
+    "OutOfBoundsError",
     "OutcomeUnknownError",
     "Patch",
     "PreconditionFailedError",

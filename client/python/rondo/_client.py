@@ -183,7 +183,7 @@ class AsyncClient:
             content_type: If it is not JSON, a str is stored as text. By default, it is detected.
             context: Replace only the versions of the result that had this context.
             if_absent, if_match: In a linearizable bucket, raise PreconditionFailedError unless the
-                key does not exist, or still has this context. Both imply once.
+                key does not exist, or still has this context (any, for EXISTS). Both imply once.
             once: In a linearizable bucket, retry with an idempotency key.
             return_value: Return the resulting versions. See also ResultExpiredError.
         """
@@ -212,7 +212,8 @@ class AsyncClient:
     ) -> Object:
         """Change fields of a JSON object in a merge or linearizable bucket. See put for options.
 
-        None removes a field, and {"$add": n} increments a counter.
+        None removes a field, and {"$add": n} increments a counter. In a linearizable bucket,
+        "$min" and "$max" next to "$add" limit the result, or OutOfBoundsError is raised.
         """
         query = _parameters(sloppy, full_receipt, return_value)
         request = key_request("PATCH", bucket, key, w=w, dw=dw, ttl=encode_duration(ttl), **query)
@@ -455,9 +456,12 @@ class AsyncClient:
             try:
                 await self.commit((bucket, op) for (bucket, _), op in txn._operations.items())
                 return result
-            except PreconditionFailedError as error:
-                if all(position >= len(gets) for position in error.failed):
-                    raise  # a session's condition on another key would only fail again
+            except NotAppliedError as error:
+                if not any(
+                    failed["code"] == "precondition_failed" and failed["index"] < len(gets)
+                    for failed in error.problem.get("failed", ())
+                ):
+                    raise  # a bound, or a session's condition on another key, would only fail again
                 conflicts += 1
                 await self._cluster.back_off(conflicts, error)
 
@@ -494,7 +498,8 @@ class AsyncClient:
         Args:
             value: Tells others who holds the lock.
             ttl: How long the lock outlives a holder that has died, at least 1 s.
-            wait: When to stop trying and raise TimeoutError. With 0, there is one try.
+            wait: When to stop trying and raise TimeoutError. With 0, there is one try. Prefer it
+                to canceling the task, which can leave the lock taken until its ttl has passed.
         """
         if seconds(ttl) < 1:
             raise InvalidArgumentError("the ttl of a lock must be at least 1 s")

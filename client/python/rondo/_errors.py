@@ -39,14 +39,18 @@ class RondoError(Exception):
 class NotAppliedError(RondoError):
     """The call has changed nothing and never will, so it is safe to repeat. Reads raise it too."""
 
-
-class PreconditionFailedError(NotAppliedError):
-    """The condition of a write was not met, typically because another client wrote first."""
-
     @property
     def failed(self) -> list[int]:
         """In a transaction, the positions of the operations that have failed."""
         return [operation["index"] for operation in self.problem.get("failed", ())]
+
+
+class PreconditionFailedError(NotAppliedError):
+    """The condition of a write was not met, typically because another client wrote first."""
+
+
+class OutOfBoundsError(NotAppliedError):
+    """The result of an "$add" would violate its "$min" or "$max"."""
 
 
 class InvalidArgumentError(NotAppliedError, ValueError):
@@ -93,6 +97,8 @@ def from_problem(problem: dict[str, Any], *, read_only: bool) -> RondoError:
         return OutcomeUnknownError(detail, problem)
     if problem.get("code") == "precondition_failed":
         return PreconditionFailedError(detail, problem)
+    if problem.get("code") == "out_of_bounds":
+        return OutOfBoundsError(detail, problem)
     if problem.get("code") == "invalid_argument":
         return InvalidArgumentError(detail, problem)
     return NotAppliedError(detail, problem)

@@ -100,7 +100,9 @@ class Cluster:
         try:
             return await self._fail_over(request, deadline)
         except RondoError as error:
-            if request.omit_deadline or not is_deadline_refusal(error):
+            if request.omit_deadline or request.is_too_old_to_resend:
+                raise
+            if not is_deadline_refusal(error):
                 raise
         # A corrected deadline might fail again, because the nodes behind one address can disagree.
         request.omit_deadline = True
@@ -140,7 +142,7 @@ class Cluster:
             await self._record_failure(node, failure)
             if failure.status:
                 refusal = failure
-            if not _can_fail_over(request, failure):
+            if not _can_fail_over(request, failure) or request.is_too_old_to_resend:
                 raise _overall_error(request, failure, failures)
             if isinstance(failure.__cause__, httpx.ReadTimeout):
                 abandoned = abandoned or node

@@ -42,6 +42,7 @@ class Sender:
             if not request.uncertain:
                 # Nodes forget old keys, so a key is kept only for as long as it is needed.
                 request.headers["Idempotency-Key"] = self._next_key()
+                request.key_issued = time.time()
             try:
                 return (await cluster.send(request, deadline)).document
             except RondoError as failure:
@@ -57,6 +58,8 @@ class Sender:
             elif not error.temporary or error.code == "unreachable" or tries >= MAX_TRIES:
                 raise error
             if not await cluster.back_off(tries, error, deadline):
+                raise error
+            if request.uncertain and request.is_too_old_to_resend:
                 raise error
 
     def _next_key(self) -> str:

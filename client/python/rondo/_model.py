@@ -20,6 +20,9 @@ Duration: TypeAlias = float | timedelta
 NO_CONTEXT: Final = "none"
 """The context of a key that was never written. As a condition, the key must not exist."""
 
+EXISTS: Final = "exists"
+"""The condition that a key has any value, for if_match or the context of an operation."""
+
 
 def is_json(content_type: str) -> bool:
     media_type = content_type.partition(";")[0].strip().lower()

@@ -5,7 +5,7 @@ from dataclasses import KW_ONLY, dataclass, replace
 from typing import Any, TypeAlias
 
 from ._errors import InvalidArgumentError
-from ._model import NO_CONTEXT, Duration, Key, Object
+from ._model import EXISTS, NO_CONTEXT, Duration, Key, Object
 from ._wire import Document, encode_duration, encode_key, encode_value, key_text
 
 
@@ -52,7 +52,7 @@ class Delete:
 
 @dataclass(frozen=True)
 class Check:
-    """Requires that a key still has a context. Only transactions support it."""
+    """Requires that a key still has a context, or EXISTS. Only transactions support it."""
 
     key: Key
     context: str
@@ -90,6 +90,8 @@ def replayed_result(operation: Operation, revision: str) -> Document:
     """Return what follows from the operation's transaction having committed with a revision."""
     if isinstance(operation, Delete):
         return {"context": NO_CONTEXT}
+    if isinstance(operation, Check) and operation.context == EXISTS:
+        return {"context": ""}  # the revision is unknown
     return {"context": revision if is_write(operation) else operation.context or ""}
 
 

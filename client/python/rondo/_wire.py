@@ -3,6 +3,7 @@
 import base64
 import json
 import re
+import time
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from typing import Any
@@ -19,6 +20,7 @@ _SPACE = re.compile(r"\s*")
 _TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|[\[\]{}]|[\w.+-]+')
 _NESTING = {"[": 1, "{": 1, "]": -1, "}": -1}
 _RECEIPT_FIELDS = {f.name for f in fields(Receipt)}
+_TXN_RETRY_WINDOW = 300  # seconds; half the time for which nodes remember a transaction's key
 _DECODER = json.JSONDecoder()
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
@@ -41,6 +43,15 @@ class Request:
     requires_revision: tuple[int, ...] = ()
     # Set once an attempt may have been applied, or may still be.
     uncertain: bool = False
+    key_issued: float | None = None  # when it got its idempotency key, by the wall clock
+
+    @property
+    def is_too_old_to_resend(self) -> bool:
+        """Whether it is a transaction whose idempotency key the nodes may soon forget."""
+        if self.path != "/v1/txn" or self.key_issued is None:
+            return False
+        # The monotonic clock stops while the machine is suspended.
+        return time.time() - self.key_issued > _TXN_RETRY_WINDOW
 
     @property
     def has_idempotency_key(self) -> bool:

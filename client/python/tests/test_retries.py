@@ -105,6 +105,11 @@ class IdempotencyTest(ScriptedTest):
         self.script(BROKEN, problem(409, "outcome_expired"))
         self.assertRaises(rondo.OutcomeUnknownError, self.db.put, "b", "k", 1, once=True)
 
+    def test_transaction_is_not_resent_after_a_suspension(self) -> None:
+        self.script(BROKEN)
+        with mock.patch("time.time", lambda: 86400 + 600 * len(self.fake.requests)):
+            self.assertRaises(rondo.OutcomeUnknownError, self.db.commit, [("b", rondo.Delete("k"))])
+
     def test_forked_process_shares_no_sender_or_connection(self) -> None:
         self.script(ok(), ok())
         self.db.put("b", "k", 1, once=True)

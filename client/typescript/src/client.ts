@@ -81,7 +81,8 @@ export class Client {
 
   /**
    * Changes fields of a JSON object, in a bucket that is linearizable or has resolve=merge. The patch is a
-   * JSON merge patch (RFC 7396): null removes a field. `{ $add: n }` increments a counter.
+   * JSON merge patch (RFC 7396): null removes a field. `{ $add: n }` increments a counter. In a
+   * linearizable bucket, `$min` and `$max` next to `$add` limit the result, or OutOfBoundsError is thrown.
    */
   async patch<T = unknown>(bucket: string, key: Key, patch: object, options: PatchOptions = {}): Promise<WriteResult<T>> {
     checkOptions(options, SUPPORTED.patch);

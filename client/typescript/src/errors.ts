@@ -71,6 +71,12 @@ export class PreconditionFailedError extends NotAppliedError {
   declare readonly code: "precondition_failed";
 }
 
+/** The result of an `$add` would violate its `$min` or `$max`. */
+export class OutOfBoundsError extends NotAppliedError {
+  override name = "OutOfBoundsError";
+  declare readonly code: "out_of_bounds";
+}
+
 /** The client or a node has refused an argument. */
 export class InvalidArgumentError extends NotAppliedError {
   override name = "InvalidArgumentError";
@@ -121,6 +127,7 @@ export class SiblingsError extends RondoError {
 export function errorOf(problem: Problem, circumstances?: Circumstances): RondoError {
   if (problem.outcome === "unknown") return new OutcomeUnknownError(problem, circumstances);
   if (problem.code === "precondition_failed") return new PreconditionFailedError(problem, circumstances);
+  if (problem.code === "out_of_bounds") return new OutOfBoundsError(problem, circumstances);
   if (problem.code === "invalid_argument") return new InvalidArgumentError(problem, circumstances);
   return new NotAppliedError(problem, circumstances);
 }

@@ -1,6 +1,6 @@
 import { aborted, errorOf, OutcomeUnknownError, RondoError } from "./errors.js";
 import type { Node } from "./nodes.js";
-import { canRetryOnOtherNode, isIdempotent, isNodeFailure, markUncertain, networkError, type Request } from "./request.js";
+import { canRetryOnOtherNode, isIdempotent, isNodeFailure, isTooOldToResend, markUncertain, networkError, type Request } from "./request.js";
 import type { Reply, Transport } from "./transport.js";
 
 /** The longest time that the client waits for one node before it tries the next. */
@@ -59,7 +59,7 @@ export class Failover {
   /** Returns false if there is no node or no time left. */
   private startNext(): boolean {
     const node = this.untried.shift();
-    if (!node || performance.now() >= this.until) return false;
+    if (!node || performance.now() >= this.until || isTooOldToResend(this.request)) return false;
     const attempt = { node, controller: new AbortController(), done: false, late: false, receiving: false };
     this.attempts.push(attempt);
     this.resetTimer();

@@ -1,5 +1,5 @@
 import { asResult, OutcomeUnknownError, RondoError } from "./errors.js";
-import { markUncertain, type Request } from "./request.js";
+import { isTooOldToResend, markUncertain, type Request } from "./request.js";
 import { MAX_TRIES, waitToRetry } from "./retry.js";
 import type { Reply, Transport } from "./transport.js";
 
@@ -72,6 +72,7 @@ export class IdempotentWrite {
   /** An attempt may have been applied, or may still be, so the key must stay. */
   uncertain = false;
   #key = "";
+  #keyIssued = 0;
 
   constructor(private readonly transport: Transport, private readonly sender: Sender) {}
 
@@ -82,9 +83,11 @@ export class IdempotentWrite {
       if (!this.uncertain) {
         // Nodes forget old keys, so a key is kept only for as long as it is needed.
         this.#key = this.transport.senders.nextKey(this.sender);
+        this.#keyIssued = Date.now();
         this.issued = performance.now();
       }
-      const result = await this.transport.send<Body>({ ...request, idempotencyKey: this.#key }).catch(asResult);
+      const keyed = { ...request, idempotencyKey: this.#key, keyIssued: this.#keyIssued };
+      const result = await this.transport.send<Body>(keyed).catch(asResult);
       if (!(result instanceof RondoError)) return result;
 
       const error = this.uncertain ? markUncertain(result, request.conditions) : result;
@@ -100,6 +103,7 @@ export class IdempotentWrite {
       if (error instanceof OutcomeUnknownError) this.uncertain = true;
       if (!error.temporary || error.code === "unreachable" || tries >= MAX_TRIES) throw error;
       if (!(await waitToRetry(tries, error, request))) throw error;
+      if (this.uncertain && isTooOldToResend(keyed)) throw error;
     }
   }
 }

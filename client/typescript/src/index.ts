@@ -1,11 +1,12 @@
 export { Client } from "./client.js";
-export { Entry, NO_CONTEXT, Version } from "./entry.js";
+export { Entry, EXISTS, NO_CONTEXT, Version } from "./entry.js";
 export type { Key, Receipt, ReplicaReceipt, Result, WriteResult } from "./entry.js";
 export {
   InvalidArgumentError,
   LockLostError,
   NotAppliedError,
   OutcomeUnknownError,
+  OutOfBoundsError,
   PreconditionFailedError,
   ResultExpiredError,
   RondoError,

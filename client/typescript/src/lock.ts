@@ -11,6 +11,8 @@ import type { Transport } from "./transport.js";
 const DEFAULT_LEASE_MS = 30_000;
 /** Limits one long poll, during which a waiter cannot detect that its node has stalled. */
 const MAX_POLL_MS = 5000;
+/** For how long an attempt to take a lock may continue after its caller has given up. */
+const ACQUIRE_GRACE_MS = 1000;
 
 // A lock has no queue. Two delays prevent starvation: after a release, clients that have waited longer
 // retry earlier, and a client that keeps reacquiring the lock yields.
@@ -101,7 +103,8 @@ export class Lock {
 
     const write = new IdempotentWrite(this.#transport, this.#sender);
     for (let failures = 0; ; ) {
-      const error = await this.#tryAcquire(write, signal).catch(asResult);
+      // An interrupted attempt may still create the key, which would block everyone for a whole lease.
+      const error = await withGrace(signal, (extended) => this.#tryAcquire(write, extended)).catch(asResult);
       if (!error) break;
       streak = undefined;
       if (error.code === "precondition_failed") {
@@ -207,5 +210,22 @@ export class Lock {
     const { body } = await write.send<WireEntry>({ ...request, until });
     this.#revision = body.context;
     this.#lastWrite = write.issued;
+  }
+}
+
+/** Runs an attempt with a signal that is aborted ACQUIRE_GRACE_MS after the caller's. */
+async function withGrace<T>(signal: AbortSignal | undefined, attempt: (signal?: AbortSignal) => Promise<T>): Promise<T> {
+  if (!signal || signal.aborted) return attempt(signal);
+  const extended = new AbortController();
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  const startTimer = () => {
+    timer = setTimeout(() => extended.abort(signal.reason), ACQUIRE_GRACE_MS);
+  };
+  signal.addEventListener("abort", startTimer);
+  try {
+    return await attempt(extended.signal);
+  } finally {
+    signal.removeEventListener("abort", startTimer);
+    clearTimeout(timer);
   }
 }

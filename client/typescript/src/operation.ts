@@ -13,7 +13,7 @@ type Write =
 /** An operation of a batch. Its fields are like the arguments and options of the call of the same name. */
 export type Operation = Write | { get: Key; context?: string };
 
-/** An operation of a transaction. `context` is a condition: the key's revision, or NO_CONTEXT. */
+/** An operation of a transaction. `context` is a condition: the key's revision, EXISTS or NO_CONTEXT. */
 export type TxnOperation = { bucket: string } & (Write | { get: Key } | { check: Key; context: string });
 
 const FIELDS = {

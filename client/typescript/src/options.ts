@@ -55,7 +55,7 @@ export interface DeleteOptions extends Omit<BatchOptions, "r">, CommitOptions {
   context?: string;
   /** Linearizable buckets: the key must not exist. */
   ifAbsent?: boolean;
-  /** Linearizable buckets: the key must still have this context. */
+  /** Linearizable buckets: the key must still have this context or, for EXISTS, any value. */
   ifMatch?: string;
   /** Linearizable buckets: adds an idempotency key, so that the write can be retried. Conditions imply it. */
   once?: boolean;
@@ -103,7 +103,10 @@ export interface WatchOptions extends CallOptions {
 export interface LockOptions {
   /** For how long the lock outlives a holder that has died: at least 1,000, and 30,000 by default. */
   ttlMs?: number;
-  /** Limits the wait, but not for how long the lock is held. */
+  /**
+   * Limits the wait, but not for how long the lock is held. An attempt that was already sent gets another
+   * second, and may still succeed.
+   */
   signal?: AbortSignal;
 }
 

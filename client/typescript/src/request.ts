@@ -13,6 +13,8 @@ export interface Request {
   headers?: Record<string, string>;
   body?: string | Uint8Array;
   idempotencyKey?: string;
+  /** When the key was issued, in the time of Date.now(), which also runs while the machine is suspended. */
+  keyIssued?: number;
   /** The context that each operation requires, if any. */
   conditions?: (string | undefined)[];
   signal?: AbortSignal;
@@ -30,6 +32,14 @@ export interface Request {
 /** Reports whether it does no harm if several nodes receive the request. */
 export function isIdempotent(request: Request): boolean {
   return request.readOnly || request.idempotencyKey !== undefined;
+}
+
+/** Half the time for which nodes remember the idempotency key of a transaction. */
+const TXN_RETRY_WINDOW_MS = 5 * 60_000;
+
+/** Reports whether the request is a transaction whose idempotency key the nodes may soon forget. */
+export function isTooOldToResend({ target, keyIssued }: Request): boolean {
+  return target.startsWith("/v1/txn?") && keyIssued !== undefined && Date.now() - keyIssued > TXN_RETRY_WINDOW_MS;
 }
 
 export function isNodeFailure(error: RondoError): boolean {
@@ -71,7 +81,8 @@ export function allowForResend(request: Request, error: RondoError): RondoError 
   if (IS_NODE || error instanceof OutcomeUnknownError || isDeadlineRefusal(error)) return error;
   if (error.status < 408 || error.status === 413) return error;
   // If the first copy had been applied, the second would have been a replay.
-  if (error.code === "precondition_failed" && request.idempotencyKey !== undefined) return error;
+  const isRejection = error.code === "precondition_failed" || error.code === "out_of_bounds";
+  if (isRejection && request.idempotencyKey !== undefined) return error;
   return markUncertain(error);
 }
 

@@ -1,5 +1,5 @@
 import { targetOf } from "./encoding.js";
-import { Entry, type Key, NO_CONTEXT, type WireEntry } from "./entry.js";
+import { Entry, EXISTS, type Key, NO_CONTEXT, type WireEntry } from "./entry.js";
 import { invalidArgument, NotAppliedError, ResultExpiredError, type RondoError } from "./errors.js";
 import { sendOnce } from "./idempotency.js";
 import { type OperationFields, PreparedOperation } from "./operation.js";
@@ -12,8 +12,6 @@ export interface TxnReceipt {
   keys: number;
   /** How many times the keys were locked. */
   attempts: number;
-  /** Keys whose release was not confirmed before the response. */
-  pending: number;
   ring: number;
   coordinator: string;
   region: string;
@@ -76,6 +74,7 @@ export async function commit<T>(
 /** Returns what follows from a commit, so that callers need no special case for a rare failover. */
 function replayedResult(operation: PreparedOperation, revision: string | undefined): WireEntry {
   if (operation.action === "delete") return { context: NO_CONTEXT };
+  if (!operation.isWrite && operation.context === EXISTS) return { context: "" }; // the revision is unknown
   return { context: (operation.isWrite ? revision : operation.context) ?? "" };
 }
 

@@ -66,6 +66,16 @@ function stream(chunks, { close }) {
   return () => new Response(new ReadableStream({ start }));
 }
 
+virtual("a transaction is not resent after a suspension", async () => {
+  const suspended = () => {
+    Date.now.mock.mockImplementation(() => Date.UTC(2027, 1));
+    return json({ code: "quorum_timeout", outcome: "unknown" }, 504)();
+  };
+  const { db, requests } = scripted([suspended]);
+  await assert.rejects(db.commit([{ bucket: "b", delete: "k" }]), OutcomeUnknownError);
+  assert.equal(requests.length, 1);
+});
+
 virtual("a read is hedged, and the slow node can still win", async () => {
   const { db, requests } = scripted([() => sleep(3000).then(ok), silent]);
   await db.get("b", "k");
@@ -274,6 +284,18 @@ virtual("a lock that may be an old replay is renewed before it is returned", asy
   const { db, requests } = scripted([silent, silent, silent, ok], ["a"]);
   const lock = await db.lock("b", "k", "me");
   assert.equal(requests.at(-1).headers["If-Match"], `"${lock.token}"`);
+  await lock.unlock();
+});
+
+virtual("an attempt to take a lock outlasts its signal by a second", async () => {
+  const lockBriefly = (responses) => {
+    const controller = new AbortController();
+    setTimeout(() => controller.abort(), 100);
+    return scripted(responses).db.lock("b", "k", "me", { signal: controller.signal });
+  };
+  await assert.rejects(lockBriefly([silent]), { code: "aborted", outcome: "unknown" });
+  assert.equal(performance.now(), 1100);
+  const lock = await lockBriefly([(init) => Promise.race([sleep(200).then(ok), silent(init)]), ok]);
   await lock.unlock();
 });
 
