@@ -57,7 +57,7 @@ func TestUnusableManifestDoesNotEndEncryption(t *testing.T) {
 	run(shell.ExitFailure, "add --encrypt-to", "backup", location)
 	filesIn(t, location, "data", 3) // one range, its index, and the digests
 	run(shell.ExitOK, "warning: skipping a backup", "backup", location, encrypt)
-	assert.Regexp(t, `-2\.json$`, filesIn(t, location, "backups", 2)[1])
+	filesIn(t, location, "backups", 2)
 }
 
 // A restore uses an older backup instead of an unusable one only if the user selects it.

@@ -66,6 +66,19 @@ func TestBackupOfDroppedBuckets(t *testing.T) {
 	run(shell.ExitFailure, "was dropped or created", "backup", place, "--node", recreateAt("/v1/kv/b"))
 }
 
+func TestBackupOfExcludedBucket(t *testing.T) {
+	t.Parallel()
+	c, run := realCluster(t)
+	put, _ := keysOf(t, c)
+	place := t.TempDir()
+	put("cache", "k", "v", client.Options{})
+	run(shell.ExitOK, "BACKUP", "buckets", "set", "cache", "--backup=false")
+	run(shell.ExitOK, "BACKUP", "buckets", "set", "cache", "--ttl", "1h")
+	run(shell.ExitOK, "excluded the keys of cache", "backup", place)
+	run(shell.ExitOK, "", "buckets", "set", "cache", "--backup")
+	run(shell.ExitOK, "backed up 1 key", "backup", place)
+}
+
 // The lines that a checkpoint counts as done are gone once their bucket was dropped.
 func TestCheckpointOfDroppedBucket(t *testing.T) {
 	t.Parallel()

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -63,8 +61,8 @@ func TestBackupAndRestore(t *testing.T) {
 	lists, err := filepath.Glob(filepath.Join(strings.TrimPrefix(place, "file://"), "backups", "*"))
 	require.NoError(t, err)
 	require.Len(t, lists, 1)
-	ended := strings.TrimSuffix(filepath.Base(lists[0]), "-1.json")
-	complete, err := time.Parse("2006-01-02T15-04-05Z", ended)
+	ended, _, _ := strings.Cut(filepath.Base(lists[0]), "Z")
+	complete, err := time.Parse("2006-01-02T15-04-05", ended)
 	require.NoError(t, err)
 	first := complete.Format(time.RFC3339)
 
@@ -120,19 +118,6 @@ func TestBackupAndRestore(t *testing.T) {
 		require.NoError(t, os.Truncate(file, 10))
 	}
 	run(shell.ExitFailure, "because files are damaged", "restore", place)
-
-	// Two clusters do not mix their backups, nor remove those of each other.
-	lists, err = filepath.Glob(filepath.Join(filepath.Dir(lists[0]), "*"))
-	require.NoError(t, err)
-	require.Len(t, lists, 2)
-	text, err := os.ReadFile(lists[1])
-	require.NoError(t, err)
-	var manifest struct{ Backup json.RawMessage }
-	require.NoError(t, json.Unmarshal(text, &manifest))
-	text = bytes.Replace(manifest.Backup, []byte(`"cluster":"`), []byte(`"cluster":"x`), 1)
-	text = fmt.Appendf(nil, `{"sha256":"%x","backup":%s}`, sha256.Sum256(text), text)
-	require.NoError(t, os.WriteFile(lists[1], text, 0o600))
-	run(shell.ExitFailure, "backups of another cluster", "backup", place, "--keep", "1h")
 }
 
 // A key without a TTL gets none from restore, copy, or export and import, even if the target bucket
@@ -220,7 +205,7 @@ func TestBackupToS3(t *testing.T) {
 		{"put locks a 1", ""},
 		{"put carts alice 1", ""},
 		{"backup s3://safe/rondo --keep 7d", "backed up 2 keys"},
-		{"backup s3://safe/rondo --keep 7d", " B in 1 new file, in "},
+		{"backup s3://safe/rondo --keep 7d", "B in 1 new file, in "},
 		{"backup verify s3://safe/rondo", "no damage found: verified 3 files"},
 		{"delete carts alice", ""},
 		{"put locks a 2", ""},

@@ -50,6 +50,9 @@ func newBucketsCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if buckets.Partial {
+			s.Logf("warning: buckets may be missing, because too few replicas are available; rondo status shows which nodes are down or recovering")
+		}
 		text := cmp.Or(bucketTable(buckets.All(), buckets.Estimates), "No buckets yet. Buckets are created on first write.\n")
 		return s.PrintResult(buckets, text)
 	})
@@ -80,7 +83,9 @@ func newBucketsCommand(s *shell.Session) *cobra.Command {
 func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize) string {
 	anyIndexed := false
 	anyLinearizable := false
+	anyExcluded := false
 	for _, bucket := range buckets {
+		anyExcluded = anyExcluded || !bucket.IsBackedUp()
 		anyIndexed = anyIndexed || len(bucket.Index) > 0
 		anyLinearizable = anyLinearizable || bucket.Consistency != ""
 	}
@@ -92,6 +97,9 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 	header = append(header, "N", "R", "W", "DW", "SLOPPY", "RESOLVE", "TTL", "GROUP")
 	if anyLinearizable {
 		header = append(header, "LINEARIZABLE")
+	}
+	if anyExcluded {
+		header = append(header, "BACKUP")
 	}
 	if anyIndexed {
 		header = append(header, "INDEX")
@@ -116,6 +124,9 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 		row = append(row, bucket.N, bucket.R, bucket.W, bucket.DW, bucket.Sloppy, bucket.Resolve, bucket.TTL, bucket.Group)
 		if anyLinearizable {
 			row = append(row, bucket.Consistency == api.Linearizable)
+		}
+		if anyExcluded {
+			row = append(row, bucket.IsBackedUp())
 		}
 		if anyIndexed {
 			row = append(row, strings.Join(bucket.Index, " "))
@@ -174,6 +185,7 @@ unique names and exact counters.`
 
 const bucketSetExamples = `  rondo buckets set sessions --resolve lww --w one --dw 0
   rondo buckets set sessions --ttl 24h
+  rondo buckets set thumbnails --backup=false
   rondo buckets set carts --sloppy
   rondo buckets set carts --consistency local
   rondo buckets set messages --group /
@@ -204,6 +216,7 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		"sloppy":      flags.Bool("sloppy", false, "use sloppy quorums, in which fallback replicas count for owners that are down"),
 		"ttl":         flags.String("ttl", "0", "default `TTL` of new values, such as 24h, at least 1s; 0 means no expiry; existing values are not affected"),
 		"group":       flags.String("group", "", "`DELIMITER` of key groups, such as /: keys with the same text before it are stored together and sorted; \"\" disables groups"),
+		"backup":      flags.Bool("backup", true, "include the keys in backups; with --backup=false, backups have only the settings"),
 		"index":       flags.StringArray("index", nil, "JSON `FIELDS` of a secondary index, such as email, address.city or customer,created; repeat the flag for every index that the bucket should have"),
 	}
 	flags.Bool("no-indexes", false, "remove all secondary indexes")
@@ -236,7 +249,7 @@ func changedSettings(flags *pflag.FlagSet, flagValues map[string]any) (map[strin
 		changes["index"] = []string{}
 	}
 	if len(changes) == 0 {
-		return nil, shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --index, --no-indexes"))
+		return nil, shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --backup, --index, --no-indexes"))
 	}
 	if flags.Changed("consistency") {
 		if err := expandConsistencyFlag(changes, flags.Lookup("consistency").Value.String()); err != nil {

@@ -284,7 +284,7 @@ func TestHelpHasExamples(t *testing.T) {
 		"read-only", "read-only on", "read-only off",
 		"ring status", "ring cancel", "ring limit", "leave", "safe-to-stop", "repair", "hints",
 		"hints list", "hints pause", "hints resume", "tombstones", "explain", "import", "export",
-		"bench", "ca", "watch", "backup", "backup list", "backup verify", "restore",
+		"bench", "ca", "watch", "backup", "backup list", "backup verify", "backup keep", "backup delete", "restore",
 		"verify", "dev", "health", "version",
 	} {
 		stdout, _, code := rondo(t, newFake(t), "", append(strings.Fields(args), "--help")...)

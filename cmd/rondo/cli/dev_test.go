@@ -61,13 +61,15 @@ func TestDevRejectsInvalidFlags(t *testing.T) {
 	}
 }
 
-// The nodes receive RONDO_AUDIT, as their rejection of an invalid value shows.
-func TestDevPassesAuditSetting(t *testing.T) {
-	cmd := exec.Command(os.Args[0], "dev", "--nodes", "1", "--port", "0")
-	cmd.Env = append(os.Environ(), mainVariable+"=1", "RONDO_AUDIT=some")
-	out, err := cmd.CombinedOutput()
-	require.Error(t, err)
-	assert.Contains(t, string(out), "RONDO_AUDIT")
+// The nodes receive these variables, as their rejection of an invalid value shows.
+func TestDevPassesSettings(t *testing.T) {
+	for _, variable := range []string{"RONDO_AUDIT", "RONDO_ENCRYPTED_DISKS"} {
+		cmd := exec.Command(os.Args[0], "dev", "--nodes", "1", "--port", "0")
+		cmd.Env = append(os.Environ(), mainVariable+"=1", variable+"=some")
+		out, err := cmd.CombinedOutput()
+		require.Error(t, err)
+		assert.Contains(t, string(out), variable)
+	}
 }
 
 // Another cluster that already has the ports must not be mistaken for the new one.

@@ -58,7 +58,7 @@ type version struct {
 func newFake(t *testing.T) *fake {
 	f := &fake{
 		keys: map[string]map[string]*stored{}, buckets: map[string]json.RawMessage{},
-		pages: map[string]string{},
+		pages: map[string]string{"/v1/cluster/lineage": `{"cluster":"c"}`, "/v1/cluster/health": `{"warnings":[]}`},
 	}
 	server := httptest.NewServer(f)
 	t.Cleanup(server.Close)

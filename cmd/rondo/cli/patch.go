@@ -23,14 +23,15 @@ TTL.
 
 In linearizable buckets, --once attaches an idempotency key, so that the patch
 is applied exactly once even if it has to be retried. --if-absent and --if-match
-work as in "rondo put".`
+work as in "rondo put". "$min" and "$max" next to "$add" limit the result: if it
+would be outside them, nothing is written and the exit code is 5.`
 
 const patchExamples = `  rondo buckets set pages --resolve merge
   rondo patch pages home '{"visits":{"$add":1},"theme":"dark","draft":null}'
   rondo patch pages home '{"visits":{"$add":1}}' --return-value
   rondo patch pages home '{}' --ttl 30m
   rondo buckets set stock --consistency linearizable
-  rondo patch stock sku-9 '{"left":{"$add":-1}}' --once`
+  rondo patch stock sku-9 '{"left":{"$add":-1,"$min":0}}' --once`
 
 func newPatchCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{

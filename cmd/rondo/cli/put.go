@@ -34,8 +34,8 @@ hand it off when they return. Until then, a read without --sloppy may miss it.
 
 In linearizable buckets, writes can be conditional. --if-absent writes only if
 the key does not exist. --if-match writes only if the key still has the revision
-that an earlier write printed with -o raw. If the condition fails, nothing is
-written and the exit code is 5.`
+that an earlier write printed with -o raw, and "--if-match exists" only if it
+exists. If the condition fails, nothing is written and the exit code is 5.`
 
 const putExamples = `  rondo put carts alice '{"items":["tea"]}'
   rondo put photos cat.jpg @cat.jpg --content-type image/jpeg

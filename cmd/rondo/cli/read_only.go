@@ -14,6 +14,7 @@ import (
 
 const readOnlyHelp = `Show whether the cluster is in read-only mode, or turn that mode on or off. In
 read-only mode, all nodes reject client writes and changes to bucket settings.
+An admin can still restore a backup.
 Users and the ring can still be changed.`
 
 const readOnlyExamples = `  rondo read-only

@@ -150,7 +150,7 @@ func settingsPage() string {
 		if setting.Default != "" {
 			defaultValue = "`" + setting.Default + "`"
 		}
-		page += fmt.Sprintf("| `%s` | %s | %s |\n", setting.Name, defaultValue, escapeCell(setting.Help))
+		page += fmt.Sprintf("| `%s` | `%s` | %s | %s |\n", setting.Name, setting.EnvVarName(), defaultValue, escapeCell(setting.Help))
 	}
 	return page
 }
@@ -207,6 +207,6 @@ variable (´RONDO_MAX_VALUE=1MiB´), or as a key in the TOML file given by ´--c
 (´max-value = "1MiB"´). Flags override the environment, which overrides the file.
 ´rondo config print´ shows the effective values and their sources.
 
-| setting | default | description |
-| --- | --- | --- |
+| setting | variable | default | description |
+| --- | --- | --- | --- |
 `)

@@ -87,10 +87,23 @@ func TestForcedFailoverRequiresConfirmation(t *testing.T) {
 	}
 }
 
+func TestRebuildRequiresConsent(t *testing.T) {
+	y := &regionStory{}
+	f := newFake(t)
+	f.answer = y.answer
+	_, stderr, code := rondo(t, f, "", "ring", "rebuild", "--yes")
+	assert.Equal(t, shell.ExitUsage, code, stderr)
+
+	_, stderr, _ = atTerminal(t, f, "y\n", "ring", "rebuild", "--accept-loss")
+	assert.Contains(t, stderr, "Fence the old eu1 and eu2 permanently")
+	assert.NotContains(t, stderr, "ring cancel")
+	assert.Equal(t, []string{`{"rebuild":true,"accept_loss":true,"plan":"5be0"}`}, y.posted)
+}
+
 // Commands that move many keys must not miss the local writes of other regions, unless they warn.
 func TestTransfersReadAllRegions(t *testing.T) {
 	f := newFake(t)
-	f.pages["/v1/cluster/backup"] = `{"cluster":"c"}`
+	f.pages["/v1/cluster/backup"] = `{}`
 	rondo(t, f, "", "put", "carts", "alice", "1")
 	place := t.TempDir()
 	for _, test := range []struct {
@@ -201,7 +214,7 @@ func TestBackupReportsFirstRetry(t *testing.T) {
 		"--consistency local --salvage": "bring them back",
 	} {
 		f := newFake(t)
-		f.pages["/v1/cluster/backup"] = `{"cluster":"c"}`
+		f.pages["/v1/cluster/backup"] = `{}`
 		rondo(t, f, "", "put", "carts", "alice", "1")
 		failed := false
 		f.answer = func(r *http.Request, _ string) (int, string) {

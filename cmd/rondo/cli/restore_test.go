@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"context"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,9 +26,12 @@ func backupOfOneKey(t *testing.T, expires time.Time) string {
 
 func addBackupOfOneKey(t *testing.T, place string, expires time.Time) {
 	t.Helper()
-	catalog, err := backup.ReadCatalog(t.Context(), store.Dir(place))
+	lineage := func(context.Context) (*api.Lineage, error) { return &api.Lineage{Cluster: "c"}, nil }
+	location, err := backup.OpenLocation(t.Context(), store.Dir(place), backup.LocationOptions{Lineage: lineage})
 	require.NoError(t, err)
-	w, err := backup.NewWriter(t.Context(), store.Dir(place), "c", catalog, backup.Recipients{})
+	defer func() { require.NoError(t, location.Close(t.Context())) }()
+	require.NoError(t, location.Claim(t.Context()))
+	w, err := location.NewWriter(t.Context(), backup.Recipients{})
 	require.NoError(t, err)
 	require.NoError(t, w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}, PasswordHash: "saved"}}))
 	w.BeginBucket("b", api.DefaultBucket)
@@ -79,5 +84,21 @@ func TestRestoreOfUserWithConflict(t *testing.T) {
 		stdout, stderr, code := rondo(t, f, "", "restore", place, "--users")
 		assert.Equal(t, shell.ExitOK, code, "hash %s", hash)
 		assert.Contains(t, stdout+stderr, want, "hash %s", hash)
+	}
+}
+
+func TestRestoreChecksUsersFirstAndCreatesThemLast(t *testing.T) {
+	for refused, forbidden := range map[string]string{"/v1/users": "/v1/kv/", "/v1/kv/b": "/v1/users/"} {
+		f := newFake(t)
+		f.pages["/v1/users"] = `{"users":[]}`
+		f.refuse = func(r *http.Request) (int, string) {
+			assert.NotContains(t, r.URL.Path, forbidden, "although %s is refused", refused)
+			if strings.HasPrefix(r.URL.Path, refused) {
+				return http.StatusUnauthorized, "unauthenticated"
+			}
+			return 0, ""
+		}
+		_, stderr, code := rondo(t, f, "", "restore", backupOfOneKey(t, time.Time{}), "--users")
+		assert.NotEqual(t, shell.ExitOK, code, stderr)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/cli/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/verify"
+	"github.com/rondodb/rondo/node"
 )
 
 // Main runs one command line and returns its exit code. Commands take their streams and variables
@@ -140,7 +141,12 @@ var localCommands = []string{"serve", "dev", "version"}
 const rootHelp = `Rondo is a leaderless key-value database with tunable consistency. This one
 program is both the server and the client.
 
-An empty argument or flag value is an error, unless it is data, such as the
+To try it, run "rondo dev". In production, run "rondo serve" on each machine.
+The nodes make nightly backups themselves, given --backup-to and
+--backup-interval 24h; "rondo job" shows them.`
+
+// rootNotes follows the list of commands in "rondo --help".
+const rootNotes = `An empty argument or flag value is an error, unless it is data, such as the
 value of a key. An empty environment variable counts as unset.
 
 Exit codes of the client commands, unless a command's help says otherwise:
@@ -165,11 +171,16 @@ func newRootCommand(s *shell.Session) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "rondo",
 		Short:         "A leaderless key-value database with tunable consistency",
-		Long:          rootHelp,
+		Long:          rootHelp + "\n\n" + rootNotes,
+		Version:       node.Version(),
 		Example:       rootExamples,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
+	root.Flags().Bool("version", false, "print the version")
+	root.SetVersionTemplate("rondo {{.Version}}\n")
+	putNotesLast(root)
+
 	flags := root.PersistentFlags()
 	flags.StringSliceVar(&s.Nodes, "node", nil, "`URL` or host (port 7070) of a node; give several, separated by commas, for failover (env RONDO_NODE, default "+client.DefaultNode+")")
 	flags.DurationVar(&s.Timeout, "timeout", 0, "timeout of each request, also sent to the node (default: the node's own 5s, or 15s if the node does not respond at all)")
@@ -187,6 +198,18 @@ func newRootCommand(s *shell.Session) *cobra.Command {
 	}
 	shell.AllowDaysInDurationFlags(root)
 	return root
+}
+
+// putNotesLast makes the help of root list the commands before the rules that only scripts need.
+func putNotesLast(root *cobra.Command) {
+	defaultHelp := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		if cmd != root {
+			defaultHelp(cmd, args)
+			return
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "%s\n\n%s\n%s\n", rootHelp, cmd.UsageString(), rootNotes)
+	})
 }
 
 // refuseClientFlags makes cmd reject the client flags, and omit them from its help. Cobra cannot

@@ -20,8 +20,8 @@ import (
 const statusHelp = `Print a one-line health summary, including how many more node failures the
 cluster tolerates, and list the nodes as the queried node sees them. The summary
 covers the owners of every partition, assuming the default of three replicas
-with quorum reads and writes. Further lines report when dead members will be
-removed automatically, a ring change in progress and the nodes that it waits
+with quorum reads and writes. Further lines report warnings, which do not
+affect the exit code, a ring change in progress and the nodes that it waits
 for, nodes that are much slower than the others, and read-only mode.
 
 A second table shows the repair status of the queried node, or of every node
@@ -101,7 +101,7 @@ func watchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 		}
 		latest = status
 
-		view := shell.WatchFrame{Document: status, Line: status.summaryText()}
+		view := shell.WatchFrame{Document: status, Line: status.summaryText(status.Warnings)}
 		if s.ShowsText(s.Stdout) {
 			view.Text = status.text()
 			if recent, err := admin.Events(ctx, c, 24*time.Hour, 5); err == nil {
@@ -132,10 +132,15 @@ type clusterStatus struct {
 	history        *api.History // metrics of the last few seconds; never nil
 }
 
-// fetchStatus queries the cluster and evaluates its health. Only the member list and the ring are
-// required. If another request fails, the status just lacks that part.
+// fetchStatus queries the cluster and evaluates its health, so that the summary describes the same
+// member list as the table. That list, the ring and the warnings are required. If another request fails,
+// the status just lacks that part.
 func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPartition bool) (*clusterStatus, error) {
 	cluster, err := admin.Cluster(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	reported, err := admin.Health(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -164,11 +169,9 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 	if readOnly, err := admin.ReadOnlyStatus(ctx, c); err == nil {
 		status.ReadOnly = readOnly.Reason
 	}
-	if status.Status == health.Unformed {
-		var notReady *client.Error
-		if errors.As(admin.CheckReady(ctx, c), &notReady) && notReady.Detail != "" {
-			status.Message = "Not ready: " + notReady.Detail
-		}
+	status.Warnings = reported.Warnings
+	if status.Status == health.Unformed && reported.Status == health.Unformed {
+		status.Message = reported.Message // the node knows what it is waiting for
 	}
 
 	query := admin.NodeStatus
@@ -194,21 +197,15 @@ func (status *clusterStatus) exitError() error {
 	return shell.SilentExitError(exitCritical)
 }
 
-// summaryText returns the health summary, followed by a line each for a ring conflict, an automatic
-// removal, a ring change, backups, read-only mode and slow nodes.
-func (status *clusterStatus) summaryText() string {
+// summaryText returns the health summary, followed by a line each for the warnings, a ring change,
+// read-only mode and slow nodes.
+func (status *clusterStatus) summaryText(warnings []api.Warning) string {
 	text := status.Message + "\n"
-	if status.ConflictMessage != "" {
-		text += status.ConflictMessage + "\n"
-	}
-	if status.RemovalMessage != "" {
-		text += status.RemovalMessage + "\n"
+	for _, warning := range warnings {
+		text += "Warning: " + warning.Message + "\n"
 	}
 	if status.RingMessage != "" {
 		text += status.RingMessage + "\n"
-	}
-	if status.BackupMessage != "" {
-		text += status.BackupMessage + "\n"
 	}
 	if status.ReadOnly != "" {
 		text += readOnlyText(status.ReadOnly)
@@ -238,12 +235,13 @@ func (status *clusterStatus) activityText(events []api.Event) string {
 
 // text returns the complete text output: the summary and the tables.
 func (status *clusterStatus) text() string {
-	text := status.summaryText()
 	if status.perPartition {
-		return text + "\n" + partitionsText(status.Nodes) + shell.NodeErrorsText(status.Nodes)
+		return status.summaryText(status.Warnings) + "\n" + partitionsText(status.Nodes) + shell.NodeErrorsText(status.Nodes)
 	}
 
 	cluster := status.Cluster
+	// secretMismatchText describes a rotation in more detail than its warning.
+	text := status.summaryText(slices.DeleteFunc(slices.Clone(status.Warnings), health.IsSecretRotation))
 	if cluster.HintsPending > 0 || cluster.DivergentPartitions > 0 {
 		text += fmt.Sprintf("Pending repairs on %s: %s to deliver, %s to compare. For all nodes: rondo hints --all\n", cluster.From, shell.Plural(cluster.HintsPending, "hint"), shell.Plural(cluster.DivergentPartitions, "partition"))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/health"
 )
 
 // Covers each step of the secret rotation in docs/operations/tls.md while it is half done.
@@ -66,4 +67,21 @@ func TestRotationScriptMatchesStatus(t *testing.T) {
 	if !strings.Contains(text, string(pattern[1])) {
 		t.Errorf("the script waits for %q, but the status is:\n%s", pattern[1], text)
 	}
+}
+
+func TestSecretRotationIsReportedOnce(t *testing.T) {
+	members := []api.Member{
+		{Name: "n1", Secret: []string{"a"}, Security: map[string]string{"audit": "none"}},
+		{Name: "n2", Secret: []string{"a", "b"}, Security: map[string]string{"audit": "none"}},
+	}
+	status := clusterStatus{Cluster: &api.Cluster{Members: members}}
+	status.Warnings = health.Warnings(status.Cluster, nil)
+	require.Len(t, status.Warnings, 1)
+	require.Contains(t, status.Warnings[0].Message, "without a restart")
+	require.Contains(t, status.text(), "different cluster secrets")
+	require.NotContains(t, status.text(), "Warning:")
+
+	members[1].Security["audit"] = "writes"
+	status.Warnings = health.Warnings(status.Cluster, nil)
+	require.Contains(t, status.text(), "restart those that you change")
 }

@@ -72,6 +72,16 @@ func TestStatusOfSlowAndFullNodes(t *testing.T) {
 	assert.Contains(t, stdout, "\nn2 is slower than the other nodes.\n")
 }
 
+func TestStatusShowsWarnings(t *testing.T) {
+	f := newFake(t)
+	f.pages = fixtures()
+	f.pages["/v1/cluster"] = strings.ReplaceAll(f.pages["/v1/cluster"], "dead", "alive")
+	f.pages["/v1/cluster/health"] = `{"warnings":[{"message":"First."},{"message":"Second."}]}`
+	stdout, _, code := rondo(t, f, "", "status")
+	assert.Equal(t, shell.ExitOK, code, stdout)
+	assert.Regexp(t, `^Healthy: .*\nWarning: First\.\nWarning: Second\.\n`, stdout)
+}
+
 // The status shows the age of the last backup, if there is one.
 func TestStatusAfterBackup(t *testing.T) {
 	f := newFake(t)

@@ -21,16 +21,17 @@ of a file (@FILE), or standard input. Each has a "bucket", and one of "get",
 "check", "put", "patch" and "delete" with its key. A put or patch has a "value",
 and may have a "ttl".
 
-"context" is a condition: the revision that the key must still have, or "none"
-if it must not exist. If a condition fails, nothing is written and the exit code
-is 5. Errors number the operations from 0.
+"context" is a condition: the revision that the key must still have, "exists",
+or "none" if it must not exist. "$min" and "$max" limit the result of an "$add".
+If a condition or a bound fails, nothing is written and the exit code is 5.
+Errors number the operations from 0.
 
 The command retries with an idempotency key, so the transaction is applied at
 most once. The table shortens long values; -o json prints them in full.`
 
 const txnExamples = `  rondo txn '[{"bucket":"stock","get":"tea"},{"bucket":"orders","get":"17"}]'
   rondo txn '[{"bucket":"orders","put":"17","value":["tea"],"context":"none"},
-    {"bucket":"stock","patch":"tea","value":{"left":{"$add":-1}}}]'
+    {"bucket":"stock","patch":"tea","value":{"left":{"$add":-1,"$min":0}}}]'
   rondo txn @transfer.json --return-value -o json`
 
 func newTxnCommand(s *shell.Session) *cobra.Command {

@@ -28,6 +28,7 @@ func TestTxn(t *testing.T) {
 		{name: "JSON", args: "-o json", stdin: operations, response: committed, want: `^\{"revision":"9"`},
 		{name: "replayed", stdin: operations, response: `{"revision":"9","replayed":true}`, want: "do not repeat", code: shell.ExitFailure},
 		{name: "condition", stdin: operations, status: 412, response: `{"code":"precondition_failed","detail":"operation 0"}`, want: "operation 0", code: shell.ExitPreconditionFailed},
+		{name: "bound", stdin: operations, status: 409, response: `{"code":"out_of_bounds","detail":"operation 0"}`, want: "smaller amount", code: shell.ExitPreconditionFailed},
 		{name: "unknown", stdin: operations, status: 409, response: `{"code":"outcome_expired","outcome":"unknown"}`, want: "may have committed", code: shell.ExitFailure},
 		{name: "no input", want: "must be a JSON array", code: shell.ExitUsage},
 		{name: "file without @", args: "transfer.json", want: "use @FILE", code: shell.ExitUsage},

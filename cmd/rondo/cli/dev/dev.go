@@ -63,7 +63,8 @@ With --secure, the cluster requires TLS and authentication. The cluster secret
 is in the file "secret" in the data directory.
 
 RONDO_AUDIT selects which requests the nodes log, and RONDO_CORS_ORIGINS which
-web pages may use them. They ignore all other settings in the environment.
+web pages may use them. RONDO_ENCRYPTED_DISKS=true lets DynamoDB tables ask for
+encryption. The nodes ignore all other settings in the environment.
 
 With --expose, the HTTP ports and the console listen on all network interfaces.
 Unless you add --secure, anyone who can reach them has full access. The

@@ -25,7 +25,7 @@ const (
 )
 
 // passedVariables are the only node settings that are taken from the environment.
-var passedVariables = []string{"RONDO_AUDIT", "RONDO_CORS_ORIGINS"}
+var passedVariables = []string{"RONDO_AUDIT", "RONDO_CORS_ORIGINS", "RONDO_ENCRYPTED_DISKS"}
 
 // localCluster is the cluster that "rondo dev" runs.
 type localCluster struct {

@@ -40,6 +40,9 @@ func asChangeCommand(s *shell.Session, cmd *cobra.Command, buildChange func(args
 			return shell.UsageError(err)
 		}
 		change.AcceptLoss = f.acceptLoss
+		if change.Rebuild && !f.acceptLoss && !f.dryRun {
+			return shell.UsageError(errors.New("a rebuild may lose data: preview it with --dry-run, and run it with --accept-loss"))
+		}
 
 		preferredRegion := ""
 		if change.Force { // only a node of the surviving region can start a forced failover
@@ -148,7 +151,7 @@ func (r *changeRun) start(ctx context.Context) error {
 	case r.flags.wait:
 		return awaitChange(ctx, s, r.client, started)
 	case s.JSON:
-	case r.change.Force: // a forced failover cannot be cancelled
+	case r.change.Force || r.change.Rebuild: // these cannot be cancelled
 		s.Logf("Follow it with \"rondo ring status --watch\".")
 	default:
 		s.Logf("Follow it with \"rondo ring status --watch\", or revert it with \"rondo ring cancel\".")
@@ -198,10 +201,10 @@ func failoverLagWarning(ctx context.Context, c *client.Client, region string) st
 	return unknown
 }
 
-// confirmationPrompt returns the question that the operator must confirm. For a forced failover it
-// spells out the loss, because with -o json no plan is printed before it.
+// confirmationPrompt returns the question that the operator must confirm. For a forced failover or a
+// rebuild it spells out the loss, because with -o json no plan is printed before it.
 func confirmationPrompt(change api.RingChange, plan *api.RingPlan) string {
-	if !change.Force {
+	if !change.Force && !change.Rebuild {
 		return "Move about " + shell.Bytes(plan.Bytes) + " and change the ring?"
 	}
 	var fenced []string
@@ -209,6 +212,9 @@ func confirmationPrompt(change api.RingChange, plan *api.RingPlan) string {
 		if n.State == "lost" {
 			fenced = append(fenced, shell.Quote(n.Name))
 		}
+	}
+	if change.Rebuild {
+		return fmt.Sprintf("Fence the old %s permanently, lose the acknowledged writes that only they hold, and rebuild the cluster?", shell.AndList(fenced))
 	}
 	return fmt.Sprintf("Fence %s permanently, lose the acknowledged writes that only they hold, and fail over to region %s?", shell.AndList(fenced), change.Promote)
 }

@@ -89,6 +89,33 @@ func newReplaceCommand(s *shell.Session) *cobra.Command {
 	})
 }
 
+const ringRebuildHelp = `Rebuild the cluster in place after half or more of its members have permanently
+lost their data. One surviving member is enough. If the members are only down,
+bring them back instead.
+
+First start an empty node under the name of each lost member. The new nodes copy
+the data of the survivors. Writes and deletes that only the lost members had are
+lost, and a lost member that returns is fenced. A rebuild needs --accept-loss,
+and cannot be cancelled.`
+
+const ringRebuildExamples = `  rondo ring rebuild --dry-run
+  rondo ring rebuild --accept-loss --wait`
+
+func newRebuildCommand(s *shell.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "rebuild",
+		Short:   "Rebuild the cluster after the loss of a majority",
+		Long:    ringRebuildHelp,
+		Example: ringRebuildExamples,
+		Args:    cobra.NoArgs,
+	}
+	asChangeCommand(s, cmd, func([]string) (api.RingChange, error) {
+		return api.RingChange{Rebuild: true}, nil
+	})
+	cmd.Flags().Lookup("wait").Usage = "wait until the rebuild is complete"
+	return cmd
+}
+
 const ringSetHelp = `Change the weight or zone of a member, by name or ID. A node with weight 2 owns
 twice as many partitions as one with weight 1. The replicas of a key are spread
 over zones, but no zone gets more than twice its share.` + ringChangeHelp

@@ -78,7 +78,7 @@ func showRegions(ctx context.Context, s *shell.Session, c *client.Client) error 
 	if err := s.PrintResult(document, ""); err != nil {
 		return err
 	}
-	err = fmt.Errorf("the node at %s is fenced: a forced failover has excluded it from the cluster", cluster.From)
+	err = fmt.Errorf("the node at %s is fenced: a rebuild or a forced failover has excluded it from the cluster", cluster.From)
 	return shell.ErrorWithExitCode(shell.ExitUnavailable, err, "use a node in the surviving region with --node")
 }
 

@@ -39,7 +39,7 @@ func New(s *shell.Session) *cobra.Command {
 	perPartition := cmd.Flags().Bool("partitions", false, "list every partition with its owners")
 	s.AddOutputFlag(cmd.Flags(), "table", "json")
 	cmd.AddCommand(
-		newAddCommand(s), newRemoveCommand(s), newReplaceCommand(s), newSetCommand(s),
+		newAddCommand(s), newRemoveCommand(s), newReplaceCommand(s), newRebuildCommand(s), newSetCommand(s),
 		newStatusCommand(s), newCancelCommand(s), newLimitCommand(s),
 	)
 
@@ -56,7 +56,7 @@ func New(s *shell.Session) *cobra.Command {
 			return err
 		}
 		if cluster.Fenced {
-			s.Logf("warning: the node at %s is fenced, so its ring is outdated: use a node in the surviving region with --node", cluster.From)
+			s.Logf("warning: the node at %s is fenced, so its ring is outdated: use a surviving node with --node", cluster.From)
 		}
 
 		text := fmt.Sprintf("Ring %d, %s, hash %s\n\n", ring.Ring, shell.Plural(len(ring.Partitions), "partition"), ring.Hash)

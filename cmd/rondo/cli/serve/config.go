@@ -78,7 +78,7 @@ func effectiveSettings(s *shell.Session, cmd *cobra.Command) ([]api.ConfigValue,
 		if unknown := MisspelledVariables(os.Environ(), math.MaxInt); len(unknown) > 0 {
 			s.Logf("%s: %s", shell.UnknownVariablesWarning, strings.Join(unknown, ", "))
 		}
-		return node.DescribeConfig(c), nil
+		return node.DescribeConfig(c), c.CheckProvisioning()
 	}
 
 	// In this command, node settings shadow the global flags of the same names.
@@ -126,8 +126,8 @@ func (v *settingFlag) Set(text string) error {
 	return nil
 }
 
-// Type returns the placeholder for the help text.
-func (v *settingFlag) Type() string { return v.placeholder }
+// Type returns the placeholder for the help text, in ASCII, because pflag aligns columns by bytes.
+func (v *settingFlag) Type() string { return strings.ReplaceAll(v.placeholder, "…", "...") }
 
 // loadConfig merges the flags, the environment, the configuration file and the defaults.
 func loadConfig(s *shell.Session, cmd *cobra.Command) (node.Config, error) {
@@ -164,6 +164,9 @@ func MisspelledVariables(environ []string, maxDistance int) []string {
 		name, value, _ := strings.Cut(variable, "=")
 		if !strings.HasPrefix(name, "RONDO_") || slices.Contains(known, name) || shell.IsServiceVariable(name, value) {
 			continue
+		}
+		if value == "" {
+			continue // Docker Compose cannot remove a variable of an env_file, only empty it
 		}
 		if similar := shell.ClosestNames(name, known, maxDistance); len(similar) > 0 {
 			misspelled = append(misspelled, name+" (did you mean "+similar[0]+"?)")

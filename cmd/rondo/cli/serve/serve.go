@@ -74,6 +74,7 @@ func New(s *shell.Session) *cobra.Command {
 		},
 	}
 	addSettingFlags(cmd)
+	cmd.SetUsageFunc(printGroupedUsage)
 	cmd.Flags().StringToStringVar(&relays, rerouteFlag, nil, "for rondo dev: use a relay instead of an address")
 	cmd.Flags().Lookup(rerouteFlag).Hidden = true
 	return cmd
@@ -110,8 +111,9 @@ func serve(ctx context.Context, config node.Config, notifySocket string, logger 
 
 	stopTuning := TuneRuntime(config.Cache)
 	defer stopTuning()
-	if unknown := MisspelledVariables(os.Environ(), math.MaxInt); len(unknown) > 0 {
-		logger.Warn(shell.UnknownVariablesWarning, "unknown", strings.Join(unknown, ", "))
+	config.UnknownVariables = MisspelledVariables(os.Environ(), math.MaxInt)
+	if len(config.UnknownVariables) > 0 {
+		logger.Warn(shell.UnknownVariablesWarning, "unknown", strings.Join(config.UnknownVariables, ", "))
 	}
 
 	n, err := node.New(config, logger)

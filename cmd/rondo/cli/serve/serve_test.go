@@ -9,6 +9,7 @@ import (
 
 func TestMisspelledVariables(t *testing.T) {
 	got := MisspelledVariables([]string{
+		"RONDO_IMAGE=",
 		"PATH=/bin", "RONDO_DATADIR=/d", "RONDO_DATA=/d", "RONDO_NODE=n1",
 		"RONDO_CLUSTER_NAME=shop",
 		"RONDO_PORT=7070", "RONDO_JION=http://n1:7072",

@@ -23,7 +23,7 @@ var ErrEmptyBucket = errors.New("has no keys")
 // returns ErrEmptyBucket. For a bucket that no node knows, whose name is probably misspelled, it
 // returns an error that lists the existing buckets. Both have the exit code ExitNotFound.
 //
-// If the user may not list buckets, the two cases cannot be told apart, and it returns nil.
+// Without a complete list of buckets, the two cases cannot be told apart, and it returns nil.
 func (s *Session) CheckHasKeys(ctx context.Context, bucket string) error {
 	c, err := s.Dial(1)
 	if err != nil {
@@ -57,10 +57,11 @@ func (s *Session) UnknownBucketMessage(ctx context.Context, bucket string) strin
 func noSuchBucketMessage(bucket string) string { return "there is no bucket " + Quote(bucket) }
 
 // lookUpBucket reports whether any node knows a bucket. If none does, suggestion describes the
-// existing buckets. If the user may not list buckets, all results are zero.
+// existing buckets. If the user may not list buckets, or all lists are partial, all results are zero.
 func (s *Session) lookUpBucket(ctx context.Context, bucket string) (exists bool, suggestion string, err error) {
 	// Try one node first, then all: a bucket with few keys may be known only to their owners.
 	buckets := map[string]api.Bucket{}
+	isComplete := false
 	for _, allMembers := range []bool{false, true} {
 		nodes, err := s.TargetNodes(ctx, allMembers)
 		var problem *client.Error
@@ -78,6 +79,7 @@ func (s *Session) lookUpBucket(ctx context.Context, bucket string) (exists bool,
 		for _, r := range responses {
 			if r.Err == nil {
 				maps.Copy(buckets, r.Response.All())
+				isComplete = isComplete || !r.Response.Partial
 			}
 		}
 		_, listed := buckets[bucket]
@@ -85,6 +87,9 @@ func (s *Session) lookUpBucket(ctx context.Context, bucket string) (exists bool,
 		if listed || mayBeTruncated {
 			return true, "", nil
 		}
+	}
+	if !isComplete {
+		return false, "", nil
 	}
 
 	const maxNames = 20

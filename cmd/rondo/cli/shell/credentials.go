@@ -120,7 +120,7 @@ func (s *Session) loadCredentials() (config client.Config, err error) {
 
 // ReadSecret reads a cluster secret. Unlike a node, it does not create a missing file.
 func ReadSecret(path string) (*secret.Secret, error) {
-	content, err := os.ReadFile(path)
+	content, err := secret.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("read the cluster secret: %w; check --secret-file or RONDO_SECRET_FILE, or copy the file from a node", err)
 	}

@@ -72,7 +72,7 @@ func ExitCode(err error) int {
 		return ExitUsage
 	case api.CodeKeyNotFound, api.CodeBackupNotFound, api.CodeJobNotFound:
 		return ExitNotFound
-	case api.CodePreconditionFailed:
+	case api.CodePreconditionFailed, api.CodeOutOfBounds:
 		return ExitPreconditionFailed
 	}
 	// Status 0 means that there was no response. 502 comes from a proxy.

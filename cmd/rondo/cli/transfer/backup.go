@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cluster/transfer"
@@ -20,6 +21,8 @@ import (
 type backupOptions struct {
 	transfer.BackupOptions
 	encryptTo []string // age public keys
+	keepUntil keepUntilFlag
+	maxPause  string
 }
 
 // validate rejects invalid values and combinations of flags.
@@ -42,9 +45,12 @@ backup is not a point-in-time snapshot: it contains each key as it was at some
 time while the backup ran, and "rondo backup list" shows that interval. The ring
 is not included.
 
-With --consistent, the cluster refuses writes until all keys have been read, and
-the backup fails unless every node confirms that. If the command is killed,
-writes resume within 15 seconds.
+With --consistent, the cluster refuses writes to linearizable buckets until
+their keys have been read. The backup fails unless every node confirms that, or
+if it takes longer than --max-pause. If the command is killed, writes resume
+within 15 seconds.
+
+To exclude the keys of a bucket, run "rondo buckets set BUCKET --backup=false".
 
 To have the cluster back itself up instead, see "rondo job".
 
@@ -59,14 +65,20 @@ files in that location are not touched. A backup with a corrupt manifest is
 skipped with a warning. A manifest that cannot be read, for example because of
 its permissions, stops the command.
 
-A failed or interrupted run never damages older backups and leaves no partial
-backup. The next run reuses the files that were already written, unless they are
-encrypted. Run only one backup at a time per location.
+A location belongs to the cluster that backs up there. Any other cluster, even a
+clone or a rebuilt one, is refused unless it takes the location over with
+--force. The backups of other clusters are never pruned.
 
-With --keep, backups that no retention rule selects are removed once the new one
-is complete. The newest two are always kept. Within a period, a backup that
-needs no warning is kept instead of a newer one that may miss writes or hold
-part of a transaction. No data files are removed while a manifest is corrupt.
+Each run verifies a share of the older files, warns about damage, and replaces
+the damaged files that it needs. A failed or interrupted run never damages older
+backups, and removes the files that it has written. If it is killed, a later run
+removes them.
+
+With --keep, backups that no retention rule selects are removed, both before and
+after the new one is written. That spares the newest two, those of the last 48
+hours, and those that are being restored or are kept until a date. Within a
+period, a backup that needs no warning is kept instead of a newer one that may
+miss writes or hold part of a transaction.
 
 The user needs read access to all buckets: rondo user add backup --read '*'.
 With --users, the backup includes the users and their password hashes, which
@@ -82,7 +94,9 @@ S3 credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, from
 For other S3-compatible servers, set AWS_ENDPOINT_URL and, if needed,
 AWS_CA_BUNDLE. Failed and stalled requests are retried.`
 
-const consistentUsage = "pause all writes while the keys are read, so that the backup holds no partial transaction; requires admin access"
+const consistentUsage = "pause writes to linearizable buckets while they are read, so that the backup holds no partial transaction; requires admin access"
+
+const maxPauseUsage = "with --consistent: resume writes and fail after this `TIME` (default: 30s)"
 
 const backupExamples = `  rondo backup /mnt/backup/rondo --keep 24h,7d,12w
   rondo backup s3://my-bucket/rondo`
@@ -99,20 +113,23 @@ func checkBackupArgs(cmd *cobra.Command, args []string) error {
 func NewBackupCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "backup URL",
-		Short:   "Back up all buckets to a directory or to S3",
+		Short:   "Make one backup from this machine, to a directory or to S3",
 		Long:    backupHelp,
 		Example: backupExamples,
 		Args:    checkBackupArgs,
 	}
 	var options backupOptions
 	flags := cmd.Flags()
-	flags.Var(&options.Keep, "keep", "retention `RULES`; 24h,7d,12w keeps the newest backup of each of the last 24 hours, 7 days and 12 weeks (default: keep all)")
+	flags.Var(&options.Keep, "keep", "retention `RULES`; 7d,12w keeps the newest backup of each of the last 7 days and 12 weeks, and all of the last 48 hours (default: keep all)")
+	flags.Var(&options.keepUntil, "keep-until", keepUntilUsage)
+	flags.BoolVar(&options.Force, "force", false, "take the location over from another cluster, whose backups there then fail, and give up the backups that it has lost")
 	flags.StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; can be repeated")
 	flags.BoolVar(&options.Users, "users", false, "include the users and their password hashes; requires admin access")
 	flags.StringVar(&options.Level, "consistency", transfer.CompleteLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
 	flags.BoolVar(&options.Consistent, "consistent", false, consistentUsage)
+	flags.StringVar(&options.maxPause, "max-pause", "", maxPauseUsage)
 	flags.BoolVar(&options.Salvage, "salvage", false, "read linearizable buckets without a quorum, if they have lost their majority")
-	cmd.AddCommand(newBackupListCommand(s), newBackupVerifyCommand(s), newBackupPrepareCommand(s))
+	cmd.AddCommand(newBackupListCommand(s), newBackupVerifyCommand(s), newBackupKeepCommand(s), newBackupDeleteCommand(s))
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := options.validate(); err != nil {
@@ -135,6 +152,10 @@ func createBackup(ctx context.Context, s *shell.Session, location store.Store, o
 	if err != nil {
 		return shell.UsageError(fmt.Errorf("--encrypt-to: %w", err))
 	}
+	options.MaxPause, err = api.BackupRequest{Consistent: options.Consistent, MaxPause: options.maxPause}.PauseLimit()
+	if err != nil {
+		return shell.UsageError(fmt.Errorf("--max-pause: %w", err))
+	}
 	c, err := s.Dial(1)
 	if err != nil {
 		return err
@@ -142,6 +163,7 @@ func createBackup(ctx context.Context, s *shell.Session, location store.Store, o
 	defer c.Close()
 
 	options.Recipients = recipients
+	options.KeepUntil = options.keepUntil.Time
 	job := newEngine(s, c).NewBackup(location, options.BackupOptions)
 	began := time.Now()
 	statistics := func() string {
@@ -149,11 +171,20 @@ func createBackup(ctx context.Context, s *shell.Session, location store.Store, o
 		return fmt.Sprintf("%s (%s), %s/s; %s in %s", shell.Plural(progress.Keys, "key"), shell.Bytes(progress.Bytes), rateText(progress.Keys, began),
 			shell.Bytes(progress.WrittenBytes), shell.Plural(progress.WrittenFiles, "new file"))
 	}
-	stopProgress := s.StartProgress(func() string { return "backup: " + statistics() })
+	stopProgress := s.StartProgress(func() string {
+		if progress := job.Progress(); progress.Keys == 0 && progress.VerifiedBytes > 0 {
+			return "backup: " + describeVerified(progress.VerifiedBytes)
+		}
+		return "backup: " + statistics()
+	})
 	result, err := job.Run(ctx)
 	stopProgress()
+	pruned := ""
+	if result.Pruned.Backups > 0 || result.Pruned.Bytes > 0 {
+		pruned = describePruned(result.Pruned.Backups, result.Pruned.Bytes) + "\n"
+	}
 	if result.Backup == nil {
-		return commandError(err)
+		return errors.Join(commandError(err), s.PrintText(pruned))
 	}
 
 	summary := fmt.Sprintf("backed up %s, in %s\n", statistics(), shell.Duration(time.Since(began)))
@@ -162,8 +193,22 @@ func createBackup(ctx context.Context, s *shell.Session, location store.Store, o
 	} else {
 		summary += fmt.Sprintf("incremental: %s unchanged and not read again\n", shell.Plural(result.Backup.InheritedKeys, "key"))
 	}
-	if pruned := result.Pruned; err == nil && (pruned.Backups > 0 || pruned.Bytes > 0) {
-		summary += fmt.Sprintf("removed %s, and %s of unreferenced files\n", shell.Plural(pruned.Backups, "old backup"), shell.Bytes(pruned.Bytes))
+	if excluded := result.Backup.ExcludedBuckets(); len(excluded) > 0 {
+		summary += "excluded the keys of " + shell.AndList(excluded) + "\n"
 	}
-	return errors.Join(commandError(err), s.PrintText(summary))
+	if verified := job.Progress().VerifiedBytes; verified > 0 {
+		summary += describeVerified(verified) + "\n"
+	}
+	if !options.keepUntil.IsZero() {
+		summary += describeKept(result.Backup.Name(), options.keepUntil)
+	}
+	return errors.Join(commandError(err), s.PrintText(summary+pruned))
+}
+
+func describeVerified(size int64) string {
+	return "checked " + shell.Bytes(size) + " of older files"
+}
+
+func describePruned(backups int, size int64) string {
+	return fmt.Sprintf("removed %s, and %s of unreferenced files", shell.Plural(backups, "old backup"), shell.Bytes(size))
 }

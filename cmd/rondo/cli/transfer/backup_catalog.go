@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,9 +18,12 @@ import (
 
 const backupListHelp = `List the backups in a directory or in S3, oldest first, with their completion
 time, duration and contents. STORED is the total size of the files that
-a backup needs; backups share unchanged files.
+a backup needs; backups share unchanged files. The completion time is the ID of
+a backup. NOTES says if it is kept until a date, or if a later backup has found
+it damaged.
 
-Without a URL, a node lists the location in its --backup-to setting.`
+Without a URL, a node lists the location in its --backup-to setting, and also
+marks the backups of other clusters. With a URL, no node is contacted.`
 
 const backupListExamples = `  rondo backup list s3://my-bucket/rondo`
 
@@ -38,7 +42,7 @@ func newBackupListCommand(s *shell.Session) *cobra.Command {
 			return listClusterBackups(cmd.Context(), s)
 		}
 		url := args[0]
-		catalog, _, err := openBackups(cmd.Context(), s, url)
+		catalog, location, err := openBackups(cmd.Context(), s, url)
 		if err != nil {
 			return err
 		}
@@ -46,9 +50,13 @@ func newBackupListCommand(s *shell.Session) *cobra.Command {
 		if catalog.LastIntact() == nil {
 			return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", url), "rondo backup verify "+url+" shows what to do")
 		}
+		overview, err := backup.ReadOverview(cmd.Context(), location)
+		if err != nil {
+			return err
+		}
 		var summaries []api.Backup
 		for _, b := range catalog.IntactBackups() {
-			summaries = append(summaries, b.Summary())
+			summaries = append(summaries, overview.Describe(b))
 		}
 		return showBackups(s, summaries)
 	}
@@ -74,18 +82,42 @@ func listClusterBackups(ctx context.Context, s *shell.Session) error {
 
 func showBackups(s *shell.Session, backups []api.Backup) error {
 	yesNo := map[bool]string{true: "yes", false: "no"}
-	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS", "CONSISTENT")
+	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS", "CONSISTENT", "NOTES")
 	for _, b := range backups {
 		for _, warning := range b.Warnings {
 			s.Logf("warning: %s", warning)
 		}
 		duration := b.Ended.Sub(b.Began).Round(time.Second)
-		table.AddRow(b.ID, duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(b.StoredBytes), yesNo[b.Users], yesNo[b.Consistent])
+		table.AddRow(b.ID, duration, bucketCountText(b), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(b.StoredBytes), yesNo[b.Users], yesNo[b.Consistent], backupNotes(b))
 	}
 	return s.PrintResult(map[string]any{"backups": backups}, table.String())
 }
 
-const backupVerifyHelp = `Read every file of every backup and verify its checksum. No node is contacted.
+// bucketCountText counts the buckets whose keys a backup has, and names the others.
+func bucketCountText(b api.Backup) string {
+	count := fmt.Sprint(len(b.Buckets) - len(b.ExcludedBuckets))
+	if len(b.ExcludedBuckets) == 0 {
+		return count
+	}
+	return count + " (excludes " + shell.AndList(b.ExcludedBuckets) + ")"
+}
+
+func backupNotes(b api.Backup) string {
+	var notes []string
+	if b.Damaged {
+		notes = append(notes, "damaged")
+	}
+	if b.OtherCluster {
+		notes = append(notes, "from another cluster")
+	}
+	if b.KeepUntil.After(time.Now()) {
+		notes = append(notes, "kept until "+b.KeepUntil.Format(time.RFC3339))
+	}
+	return strings.Join(notes, ", ")
+}
+
+const backupVerifyHelp = `Read every file of every backup and verify its checksum. No node is contacted,
+and nothing is recorded. Regular backups find damage too, but take up to a week.
 
 Encrypted backups can be verified without the private key. With --identity, the
 command also checks that the key decrypts the newest backup.`
@@ -143,7 +175,7 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identityPath stri
 	}
 
 	if len(damaged) > 0 {
-		next := "remove those of these files that still exist, and make a new backup: it rewrites what it needs. Older backups that need a missing file stay damaged until --keep removes them"
+		next := `put back good copies. Otherwise, remove those of these files that are in data/, and make a new backup, which rewrites what it needs. "rondo backup list" then shows the damaged backups, and "rondo backup delete" removes them`
 		for _, fileErr := range damaged {
 			s.Logf("%v", fileErr)
 			if fileErr.IsUnreadable() {

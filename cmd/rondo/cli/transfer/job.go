@@ -17,7 +17,8 @@ import (
 
 const jobPollInterval = 250 * time.Millisecond
 
-const jobHelp = `List the recent backup and restore jobs, newest first.
+const jobHelp = `List the recent jobs, newest first: backups, restores, and the deletions that
+"rondo backup delete" starts.
 
 A job runs on one of the nodes, and uses the location in their --backup-to
 setting. It continues if the command that has started it is interrupted. In
@@ -28,7 +29,7 @@ from any location.`
 func NewJobCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "job",
-		Short:   "List, start and cancel the cluster's own backups and restores",
+		Short:   "Manage the backups and restores that the nodes run, such as nightly backups",
 		Long:    jobHelp,
 		Example: "  rondo job\n  rondo job backup\n  rondo job restore latest --bucket carts",
 		Args:    cobra.NoArgs,
@@ -60,9 +61,13 @@ func newJobBackupCommand(s *shell.Session) *cobra.Command {
 	}
 	var options api.BackupRequest
 	cmd.Flags().BoolVar(&options.Consistent, "consistent", false, consistentUsage)
-	cmd.Flags().BoolVar(&options.Force, "force", false, "back up even if a restore is incomplete, or the newest backup is from another cluster")
+	cmd.Flags().StringVar(&options.MaxPause, "max-pause", "", maxPauseUsage)
+	cmd.Flags().BoolVar(&options.Force, "force", false, "take the location over from another cluster, back up although a restore is incomplete, and accept that backups were lost")
+	var keepUntil keepUntilFlag
+	cmd.Flags().Var(&keepUntil, "keep-until", keepUntilUsage)
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+		options.KeepUntil = keepUntil.String()
 		job, err := admin.StartBackup(cmd.Context(), c, options)
 		if err != nil {
 			return err
@@ -76,12 +81,13 @@ func newJobRestoreCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "restore BACKUP",
 		Short:   "Have the cluster restore one of its backups",
-		Long:    "Start a restore from the nodes' --backup-to, and wait for its end. BACKUP is\nlatest, or a time from \"rondo backup list\". See \"rondo restore --help\" for which\nkeys are written.",
+		Long:    "Start a restore from the nodes' --backup-to, and wait for its end. BACKUP is a\ntime from \"rondo backup list\", or latest, which prefers the cluster's own\nbackups. See \"rondo restore --help\" for which keys are written.",
 		Example: "  rondo job restore latest --bucket carts",
 		Args:    cobra.ExactArgs(1),
 	}
 	var options api.RestoreRequest
 	addRestoreFlags(cmd.Flags(), &options)
+	cmd.Flags().BoolVar(&options.AllowUnencrypted, "allow-unencrypted", false, "accept an unencrypted backup although the nodes encrypt theirs")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		job, err := admin.StartRestore(cmd.Context(), c, args[0], options)
@@ -145,7 +151,7 @@ func followJob(ctx context.Context, s *shell.Session, c *client.Client, started 
 	for _, failure := range job.Failures {
 		s.Logf("%s", failure)
 	}
-	if err := s.PrintResult(job, describeJob(job)+"\n"); err != nil {
+	if err := s.PrintResult(job, describeJob(job)+"\n"+describeCreatedUsers(job.CreatedUsers, job.RestoreRequest)); err != nil {
 		return err
 	}
 	switch job.State {
@@ -179,15 +185,38 @@ func awaitJob(ctx context.Context, s *shell.Session, c *client.Client, job *api.
 }
 
 func describeJob(job *api.Job) string {
-	text := fmt.Sprintf("%s job %s %s on %s: %s", job.Kind, job.ID, job.State, job.Node, shell.Plural(job.Progress.Keys, "key"))
+	text := fmt.Sprintf("%s job %s %s on %s: ", job.Kind, job.ID, job.State, job.Node)
+	if job.Kind == api.JobDeletion {
+		return text + fmt.Sprintf("freed %s (backup %s)", shell.Bytes(job.Progress.FreedBytes), job.Backup)
+	}
+
+	text += shell.Plural(job.Progress.Keys, "key")
 	switch {
 	case job.RestoreRequest.DryRun:
 		text += ", would restore " + shell.FormatCount(job.Progress.Restored)
 	case job.Kind == api.JobRestore:
 		text += ", restored " + shell.FormatCount(job.Progress.Restored)
 	}
+	text += describeCount(job.Progress.Unchanged, "already present")
+	text += describeCount(job.Progress.Skipped, "with different values")
+	text += describeCount(job.Progress.Expired, "expired")
+	text += describeCount(job.Progress.Failed, "failed")
 	if job.Backup != "" {
 		text += " (backup " + job.Backup + ")"
 	}
+	if job.Progress.VerifiedBytes > 0 {
+		text += "; " + describeVerified(job.Progress.VerifiedBytes)
+	}
+	if job.Progress.Pruned > 0 || job.Progress.FreedBytes > 0 {
+		text += "; " + describePruned(job.Progress.Pruned, job.Progress.FreedBytes)
+	}
 	return text
+}
+
+// describeCount returns a further item for a list of counts, or "" if the count is 0.
+func describeCount(count int64, label string) string {
+	if count == 0 {
+		return ""
+	}
+	return ", " + shell.FormatCount(count) + " " + label
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,14 +33,20 @@ one. A key that has a value is skipped, unless you use --overwrite. Keys that
 are not in the backup are never removed; to remove them, run "rondo empty"
 first.
 
+Clients can keep writing: without --overwrite, a restored value loses against
+every concurrent write. An admin can also restore in read-only mode.
+
+If the location has backups of this cluster, those of other clusters are used
+only if --at is exactly their time from "rondo backup list".
+
 If the manifest of the selected backup is corrupt or unreadable, nothing is
 restored: select another backup with --at. Without --at, any unreadable manifest
 stops the command.
 
 To preview a restore, use --dry-run, or restore a bucket under another name with
 --as. Buckets that were never used or configured get their settings from the
-backup. With --as, a DynamoDB table is created with TTL disabled. Without it,
-the table keeps its TTL, and deletes the items that have expired meanwhile.
+backup. With --as or --no-expiry, a DynamoDB table is created with TTL disabled.
+Otherwise it keeps its TTL, and deletes the items that have expired meanwhile.
 
 A bucket whose immutable settings (n, group, resolve=merge, consistency) differ
 from those in the backup is skipped, and the exit code is 1. This happens if an
@@ -66,7 +73,7 @@ primary regions must be available.
 
 An encrypted backup requires --identity. With --users, an admin also restores
 missing users and their passwords, including users that were removed on purpose.
-Existing users are never changed.`
+They are created after the keys. Existing users are never changed.`
 
 const restoreExamples = `  rondo restore s3://my-bucket/rondo
   rondo restore file:///mnt/backup/rondo --bucket carts --at 2026-12-24T14:00:00Z --dry-run
@@ -109,6 +116,7 @@ func addRestoreFlags(flags *pflag.FlagSet, options *api.RestoreRequest) {
 	flags.StringVar(&options.As, "as", "", "with --bucket: restore into the bucket `NEW` instead")
 	flags.StringVar(&options.Prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
 	flags.BoolVar(&options.Overwrite, "overwrite", false, "also revert keys that have changed since the backup")
+	flags.BoolVar(&options.NoExpiry, "no-expiry", false, "restore values without their expiry times, including those that have expired")
 	flags.BoolVar(&options.KeepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "report what would be restored, without writing anything")
 	flags.BoolVar(&options.Users, "users", false, "also create the users in the backup that the cluster does not have; requires admin access")
@@ -126,7 +134,11 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	}
 	defer c.Close()
 	engine := newEngine(s, c)
-	chosen, err := engine.ChooseBackup(catalog, at)
+	lineage, err := engine.Lineage(ctx)
+	if err != nil {
+		return err
+	}
+	chosen, err := engine.ChooseBackup(catalog, lineage, at)
 	if err != nil {
 		return err
 	}
@@ -159,8 +171,9 @@ func (r *restorer) summary(result transfer.RestoreResult, b *backup.Backup, took
 	}
 	text := ""
 	if users := result.Users; users != nil {
-		text = fmt.Sprintf("%s %s; skipped %d that exist and %d that have expired\n", verb, shell.Plural(users.Restored, "user"), users.Existing, users.Expired)
+		text = fmt.Sprintf("%s %s; skipped %d that exist and %d that have expired\n", verb, shell.Plural(len(result.CreatedUsers), "user"), users.Existing, users.Expired)
 	}
+	text += describeCreatedUsers(result.CreatedUsers, r.options.RestoreRequest)
 	if !result.Finished {
 		return text
 	}
@@ -168,7 +181,21 @@ func (r *restorer) summary(result transfer.RestoreResult, b *backup.Backup, took
 	if skipped := result.Keys.Skipped; skipped > 0 {
 		text += fmt.Sprintf("skipped %s with different values; use --overwrite to revert them\n", shell.Plural(skipped, "key"))
 	}
+	if result.Keys.Expired > 0 {
+		text += "use --no-expiry to restore the keys that have expired\n"
+	}
 	return text
+}
+
+// describeCreatedUsers returns a line with the users that a restore has created, or "" if there are none.
+func describeCreatedUsers(names []string, options api.RestoreRequest) string {
+	switch {
+	case len(names) == 0:
+		return ""
+	case options.DryRun:
+		return "would create users: " + strings.Join(names, ", ") + "\n"
+	}
+	return "created users: " + strings.Join(names, ", ") + "\n"
 }
 
 // parseTime parses the value of --at. A date means the end of that day in UTC, and "" the zero

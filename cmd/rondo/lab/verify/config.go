@@ -68,6 +68,9 @@ type Config struct {
 	// SloppyPercent is the share of operations, other than weak reads, that allow fallback
 	// replicas. It applies only if Options.Sloppy is nil.
 	SloppyPercent int
+	// ImpatientPercent is the share of requests that are given up after a random part of Timeout. The
+	// client either hangs up, or asks the node for that shorter timeout.
+	ImpatientPercent int
 	// TTL is the time to live for Expiring, at least 1 s; 0 means 3 s.
 	TTL time.Duration
 	// Skew is the maximum clock skew between nodes, for Expiring; 0 means 1 s.

@@ -94,6 +94,7 @@ func (t *target) sendIdempotent(ctx context.Context, r *request) (*api.Object, e
 			check.Put: http.MethodPut, check.Add: http.MethodPatch, check.Delete: http.MethodDelete,
 		}[r.Kind],
 		Path:   "/v1/kv/" + url.PathEscape(r.key.bucket.name) + "/" + client.EscapeKey(r.Key),
+		Query:  r.timeoutQuery(),
 		Timed:  true,
 		Header: h,
 		Body:   r.body,

@@ -216,6 +216,7 @@ func (t *target) sendTxn(ctx context.Context, r *request) error {
 	err := t.client.Do(ctx, client.Request{
 		Method: http.MethodPost,
 		Path:   api.TxnPath,
+		Query:  r.timeoutQuery(),
 		Timed:  true,
 		Header: header,
 		Body:   api.AppendTxn(nil, r.operations),

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"net/url"
 	"slices"
 	"strconv"
 	"time"
@@ -119,6 +121,7 @@ type request struct {
 	weak           bool          // a read with r=1, which is at least as new as its context
 	ttl            time.Duration // of a put; 0 = forever
 	idempotencyKey string        // the idempotency key; "" if the request must not be retried
+	timeout        time.Duration // for the node, of a transaction or idempotent write; 0 = Config.Timeout
 
 	notFound bool // an index query did not find the key; see recordResponse
 
@@ -229,7 +232,9 @@ func (w *worker) finishOp(id int, op *check.Op) {
 // sendWithFailover sends a request to one node after another, until one may have applied it.
 func (w *worker) sendWithFailover(r *request, op *check.Op, o client.Options) (got *api.Object, err error) {
 	v := w.v
-	ctx, cancel := context.WithTimeout(context.Background(), v.config.Timeout+v.config.Timeout/4)
+	var hangUpAfter time.Duration
+	hangUpAfter, r.timeout = w.chooseTimeouts(r)
+	ctx, cancel := context.WithTimeout(context.Background(), hangUpAfter)
 	defer cancel()
 	first := w.firstNode()
 	for i := range v.targets {
@@ -245,6 +250,33 @@ func (w *worker) sendWithFailover(r *request, op *check.Op, o client.Options) (g
 		w.refused = i == len(v.targets)-1
 	}
 	return got, err
+}
+
+// chooseTimeouts returns how long the client waits for a response, and the value for request.timeout.
+func (w *worker) chooseTimeouts(r *request) (hangUpAfter, onNode time.Duration) {
+	config := &w.v.config
+	patient := config.Timeout + config.Timeout/4
+	if config.ImpatientPercent == 0 || !w.chance(config.ImpatientPercent) {
+		return patient, 0
+	}
+	// Each order of magnitude is equally likely, so that fast and slow requests are interrupted at every step.
+	short := time.Duration(float64(config.Timeout) / math.Pow(10, 1+3*w.random.Float64()))
+	acceptsTimeout := r.operations != nil || r.idempotencyKey != ""
+	if acceptsTimeout && w.chance(50) {
+		return patient, max(short, minNodeTimeout)
+	}
+	return short, 0
+}
+
+// minNodeTimeout is the shortest timeout that a node accepts.
+const minNodeTimeout = time.Millisecond
+
+// timeoutQuery returns the parameter for the request's own timeout, or nil.
+func (r *request) timeoutQuery() url.Values {
+	if r.timeout == 0 {
+		return nil
+	}
+	return url.Values{"timeout": {r.timeout.String()}}
 }
 
 // failedPrecondition reports whether a write's precondition failed, and the key's revision.
