@@ -7,11 +7,12 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 # The final stage has no shell, so create the directories here and copy them with the right owner.
-# New volumes mounted on /secret or /data inherit that owner.
-RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/rondo ./cmd/rondo && mkdir -p /out/data /out/secret /out/tmp
+# New volumes mounted on /backups, /data or /secret inherit that owner.
+RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/rondo ./cmd/rondo && mkdir -p /out/backups /out/data /out/secret /out/tmp
 
 FROM scratch
 COPY --from=build /out/rondo /rondo
+COPY --from=build --chown=65532:65532 /out/backups /backups
 COPY --from=build --chown=65532:65532 /out/data /data
 COPY --from=build --chown=65532:65532 /out/secret /secret
 COPY --from=build --chown=65532:65532 /out/tmp /tmp

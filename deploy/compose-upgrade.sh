@@ -1,9 +1,9 @@
 #!/bin/sh
-# Usage: sh compose-upgrade.sh [IMAGE]
+# Usage: sh compose-upgrade.sh IMAGE | --settings
 #
-# Restarts the nodes of compose.yaml one at a time, each when the cluster can do without it. They
-# come back with the current settings and, if given, with IMAGE, which is saved in .env. The script
-# stops at the first failure, and can be run again. It needs Compose 2.
+# Restarts the nodes of compose.yaml one at a time, each when the cluster can do without it, and then
+# updates the other services. The nodes come back with the current settings, and with IMAGE, which
+# is saved in .env. The script stops at the first failure, and can be run again.
 set -eu
 cd "$(dirname "$0")"
 
@@ -18,10 +18,19 @@ list_nodes() {
 	echo "$services" | grep '^n[0-9][0-9]*$' | sort
 }
 
+# image_of prints the ID of the image in a node's container.
+image_of() {
+	docker inspect -f '{{.Image}}' "$(docker compose ps --all -q "$1")"
+}
+
+# version_of prints the version of a running node.
+version_of() {
+	version=$(docker compose exec -T "$1" rondo version < /dev/null) || exit
+	echo "$version" | sed -n 1p
+}
+
 # recreate starts nodes in new containers, and waits until they are ready.
 recreate() {
-	# Not with --no-deps: Compose would record another configuration, and the next "up" would
-	# recreate all nodes at once.
 	docker compose up -d --force-recreate --wait --wait-timeout 600 "$@" ||
 		fail "$* did not become ready: see \"docker compose logs $*\", and run this again with the new or the previous image"
 	restarted=$((restarted + $#))
@@ -31,6 +40,36 @@ recreate() {
 # prints this invalid image name, for as long as the line is in .env.
 unfinished='RONDO_IMAGE="UNFINISHED UPGRADE, run compose-upgrade.sh with the new or the previous image"'
 
+is_unfinished() {
+	grep -qxF "$unfinished" .env
+}
+
+# select_image makes this script's Compose commands use an image.
+select_image() {
+	[ -z "${RONDO_IMAGE+set}" ] || fail "RONDO_IMAGE in your environment would undo the upgrade: unset it"
+	image=$1
+	image_id=$(docker image inspect -f '{{.Id}}' -- "$image") || fail "load or pull the image \"$image\" first"
+	case $image in
+	rondo | rondo:latest) # the next build or release takes this name
+		image=rondo:$(docker images -q rondo:latest)
+		docker tag "$image_id" "$image"
+		;;
+	esac
+	export RONDO_IMAGE="$image"
+}
+
+# check_image fails unless recreating the nodes gives them all the image, and that is a change.
+check_image() {
+	outdated=0
+	for node in $nodes; do
+		docker compose config --images "$node" | grep -qxF "$image" ||
+			fail "$node would not get $image: remove \"image\" from your override file"
+		[ "$(image_of "$node")" = "$image_id" ] || outdated=$((outdated + 1))
+	done
+	[ "$outdated" -gt 0 ] || is_unfinished ||
+		fail "all nodes already run $image: build or load the new image first, or use --settings to restart them"
+}
+
 # save_image makes later Compose commands use the new image.
 save_image() {
 	cp -p .env .env.new # for its permissions
@@ -39,24 +78,40 @@ save_image() {
 	mv .env.new .env
 }
 
-[ $# -le 1 ] || fail "usage: sh compose-upgrade.sh [IMAGE]"
-image=${1-}
-if [ $# -eq 1 ]; then
-	[ -z "${RONDO_IMAGE+set}" ] || fail "RONDO_IMAGE in your environment would undo the upgrade: unset it"
-	docker image inspect -- "$image" > /dev/null || fail "load or pull the image \"$image\" first"
-	export RONDO_IMAGE="$image"
-elif grep -qsxF "$unfinished" .env; then
+# update_companions applies changes to the services beside the nodes. Compose does not notice new
+# alert rules or dashboards. The load balancer has clients, so it restarts only if it has changed.
+update_companions() {
+	running=$(docker compose ps --services)
+	for service in $running; do
+		case $service in
+		lb) docker compose up -d --wait lb ;;
+		prometheus | grafana) docker compose up -d --wait --force-recreate "$service" ;;
+		esac
+	done
+}
+
+[ $# -eq 1 ] || fail "give the new image, such as rondo:latest, or --settings to keep the present one"
+for file in .env .secrets; do
+	[ -e "$file" ] || fail "$PWD has no $file: copy .env, .secrets and any compose.override.yaml from the cluster's previous directory with \"cp -Rp\""
+done
+
+image=
+if [ "$1" != --settings ]; then
+	select_image "$1"
+elif is_unfinished; then
 	fail "an upgrade is unfinished: give the new image to complete it, or the previous one to undo it"
 fi
 
 nodes=$(list_nodes)
-[ -n "$nodes" ] || fail "this project has no nodes: check COMPOSE_FILE and COMPOSE_PROJECT_NAME in $PWD/.env"
+[ -n "$nodes" ] || fail "this project has no nodes: check COMPOSE_PROJECT_NAME in $PWD/.env"
+first=$(echo "$nodes" | sed -n 1p)
+[ -z "$image" ] || check_image
 
-docker compose run --rm --no-deps -T n1 config print < /dev/null > /dev/null ||
+docker compose run --rm --no-deps -T "$first" config print < /dev/null > /dev/null ||
 	fail "the image does not run with these settings; no node was restarted"
 
-if [ -n "$image" ] && ! grep -qsxF "$unfinished" .env; then
-	touch .env
+if [ -n "$image" ] && ! is_unfinished; then
+	echo "The previous image is $(docker inspect -f '{{.Config.Image}}' "$(docker compose ps --all -q "$first")")."
 	[ -z "$(tail -c 1 .env)" ] || echo >> .env # ends the last line
 	echo "$unfinished" >> .env
 fi
@@ -68,12 +123,20 @@ down=$(list_nodes --status created --status exited --status restarting)
 [ -z "$down" ] || recreate $down
 
 for node in $nodes; do
-	if echo "$down" | grep -qx "$node"; then
-		continue
+	old=down
+	if ! echo "$down" | grep -qx "$node"; then
+		old=$(version_of "$node")
+		docker compose exec -T "$node" rondo safe-to-stop --wait --timeout 10m < /dev/null ||
+			fail "$node was not restarted: if a node is broken, stop it with \"docker compose stop NODE\", and run this again"
+		recreate "$node"
 	fi
-	docker compose exec -T "$node" rondo safe-to-stop --wait --timeout 10m < /dev/null ||
-		fail "$node was not restarted: if a node is broken, stop it with \"docker compose stop NODE\", and run this again"
-	recreate "$node"
+	new=$(version_of "$node")
+	echo "$node: $old -> $new"
 done
+update_companions
 [ -z "$image" ] || save_image
 echo "Restarted $restarted nodes."
+
+# The status includes the cluster's warnings, such as a misspelled setting. Its exit code 1 means
+# "degraded", which is normal just after a restart.
+docker compose exec -T "$first" rondo status < /dev/null || [ $? -eq 1 ]

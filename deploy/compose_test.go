@@ -4,12 +4,15 @@ package deploy_test
 
 import (
 	"encoding/json"
+	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/poll"
@@ -45,8 +48,7 @@ func (p *project) get(t *testing.T, container, key, want string) {
 
 func TestCompose(t *testing.T) {
 	t.Parallel()
-	requireRootForBackups(t)
-	p := newEngine(t).up(t, "compose.yaml")
+	p := newEngine(t).up(t, "demo/compose.yaml")
 	var n [4]string
 	for i, service := range []string{"n1", "n2", "n3"} {
 		n[i+1] = p.container(t, service)
@@ -109,8 +111,7 @@ func TestCompose(t *testing.T) {
 func TestComposeRegions(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
-	e.requireCompose2(t)
-	p := e.up(t, "compose.regions.yaml")
+	p := e.up(t, "demo/compose.regions.yaml")
 	var nodes []string
 	for _, service := range []string{"eu1", "eu2", "eu3", "us1", "us2", "us3"} {
 		container := p.container(t, service)
@@ -133,21 +134,87 @@ func TestComposeRegions(t *testing.T) {
 	succeeds(http.MethodPut, us+"local", `["milk"]`, `"region":"us"`)
 }
 
-// No example can use or delete the volumes, the network or the backups of another.
+// composeModel is part of the output of "docker compose config".
+type composeModel struct {
+	Name     string
+	Volumes  map[string]struct{ Name string }
+	Services map[string]struct {
+		Environment map[string]string
+		Volumes     []struct{ Type, Source string }
+		Ports       []any
+		Logging     struct{ Options map[string]string }
+	}
+}
+
+// loadCompose evaluates a copy of the Compose files, to which it adds an operator's own files.
+func (e *engine) loadCompose(t *testing.T, own map[string]string, flags ...string) composeModel {
+	t.Helper()
+	dir := t.TempDir()
+	e.run(t, "cp", "-R", "compose.yaml", "compose", "demo", "host", dir)
+	for name, text := range own {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	command := append([]string{"env", "-C", dir, "docker", "compose"}, flags...)
+	var model composeModel
+	require.NoError(t, json.Unmarshal([]byte(e.run(t, append(command, "config", "--format=json")...)), &model))
+	require.NotEmpty(t, model.Services)
+	return model
+}
+
+// A demo cannot use or delete what belongs to a secured cluster in the same clone. It mounts nothing
+// of the host, so it starts on any file system and with any umask.
 func TestComposeExamplesShareNothing(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
-	e.requireCompose2(t)
-	resource := regexp.MustCompile(`\bname: .*|source: .*/\.backups.*`)
-	var taken []string
-	for _, files := range []string{"compose.yaml", "compose.yaml:compose.secure.yaml", "compose.regions.yaml"} {
-		config := e.run(t, "env", "COMPOSE_FILE="+files, "docker", "compose", "--env-file", os.DevNull, "config")
-		resources := resource.FindAllString(config, -1)
-		require.NotEmpty(t, resources, files)
-		for _, name := range resources {
-			require.NotContains(t, taken, name, files)
+	own := map[string]string{".env": "COMPOSE_PROJECT_NAME=mine\nCOMPOSE_PROFILES=scale\nRONDO_BACKUP_TO=s3://mine\n"}
+	secured := e.loadCompose(t, own)
+	for file, name := range map[string]string{"demo/compose.yaml": "rondo-demo", "demo/compose.regions.yaml": "rondo-regions"} {
+		demo := e.loadCompose(t, own, "-f", file)
+		assert.Equal(t, name, demo.Name)
+		for _, node := range demo.Services {
+			assert.Equal(t, "/backups", node.Environment["RONDO_BACKUP_TO"], file)
+			for _, mount := range node.Volumes {
+				assert.Equal(t, "volume", mount.Type, file)
+			}
 		}
-		taken = append(taken, resources...)
+		for _, volume := range e.loadCompose(t, own, "-f", file, "-p", secured.Name).Volumes {
+			for _, taken := range secured.Volumes {
+				assert.NotEqual(t, taken.Name, volume.Name, file)
+			}
+		}
+	}
+}
+
+// A node that is added as the documentation says has the settings of the others, which TestRunbook
+// shows to be closed.
+func TestComposeAddedNode(t *testing.T) {
+	t.Parallel()
+	override := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(read(t, guides+"docker-compose.md"))
+	require.NotNil(t, override)
+	own := map[string]string{".env": "COMPOSE_PROFILES=scale,lb,monitoring\n", "compose.override.yaml": override[1]}
+	model := newEngine(t).loadCompose(t, own)
+	assert.Equal(t, "rondo", model.Name)
+	assert.Equal(t, model.Services["n1"].Environment, model.Services["n6"].Environment)
+	assert.Empty(t, model.Services["n6"].Ports)
+	for _, mount := range model.Services["n6"].Volumes {
+		assert.NotEqual(t, "n5", mount.Source)
+	}
+	for name, service := range model.Services {
+		assert.Contains(t, service.Logging.Options, "max-size", name)
+	}
+}
+
+func TestComposeHostListensWhereItAdvertises(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	for _, address := range []string{"10.0.0.1", "fd00::1", "n1.example.com"} {
+		own := map[string]string{"host/.env": "RONDO_NAME=n1\nRONDO_JOIN=n2:7072\nRONDO_ADVERTISE=" + address + "\n"}
+		node := e.loadCompose(t, own, "-f", "host/compose.yaml").Services["node"]
+		for _, variable := range []string{"RONDO_PEER", "RONDO_GOSSIP"} {
+			host, _, err := net.SplitHostPort(node.Environment[variable])
+			require.NoError(t, err, variable)
+			assert.Equal(t, address, host, variable)
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log"
 	"net/http"
 	"os"
 	"os/exec"
@@ -31,8 +32,7 @@ import (
 
 // engine runs Docker and Docker Compose commands.
 type engine struct {
-	compose []string // the command: "docker compose", or "docker-compose" before version 2
-	env     []string
+	env []string
 }
 
 // newEngine finds Docker and Compose. Without them it skips the test, and says why.
@@ -48,30 +48,10 @@ func newEngine(t *testing.T) *engine {
 	if out, err := try(time.Minute, nil, "docker", "version", "--format", "{{.Server.Version}} {{.Server.Os}}"); err != nil {
 		missing("there is no Docker engine that this user may use: %v: %s", err, out)
 	}
-	for _, compose := range [][]string{{"docker", "compose"}, {"docker-compose"}} {
-		if _, err := try(time.Minute, nil, append(compose, "version")...); err == nil {
-			return &engine{compose: compose}
-		}
+	if out, err := try(time.Minute, nil, "docker", "compose", "version"); err != nil {
+		missing("Docker Compose is missing (.ci/fetch-compose installs it on Debian 12): %v: %s", err, out)
 	}
-	missing("neither \"docker compose\" nor \"docker-compose\" works")
-	return nil
-}
-
-// requireCompose2 skips the test with Compose 1. It does so even in CI, which has then warned that its
-// Debian mirror lacks version 2.
-func (e *engine) requireCompose2(t *testing.T) {
-	t.Helper()
-	if e.compose[0] != "docker" {
-		t.Skip(`SKIPPED: needs "docker compose"; .ci/fetch-compose installs it on Debian 12`)
-	}
-}
-
-// requireRootForBackups skips a test that could not delete the backups of its containers.
-func requireRootForBackups(t *testing.T) {
-	t.Helper()
-	if os.Getuid() != 0 {
-		effort.Missing(t, "only root can delete the backups of the containers' user")
-	}
+	return &engine{}
 }
 
 // try runs a command and returns what it printed.
@@ -97,6 +77,12 @@ func (e *engine) run(t *testing.T, args ...string) string {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return out
+}
+
+// printDetail prints progress or the logs of containers at once. Without -v, the test's own log comes
+// later, so the output ends with the reason for a failure.
+func printDetail(t *testing.T, text string) {
+	log.Printf("%s: %s", t.Name(), text)
 }
 
 // image is shared by all tests. The first test that needs it builds it.
@@ -158,16 +144,16 @@ var freeNodePorts = []string{"RONDO_PORT_1=", "RONDO_PORT_2=", "RONDO_PORT_3=", 
 
 func (e *engine) up(t *testing.T, file string) *project {
 	t.Helper()
-	env := []string{"RONDO_IMAGE=" + sharedImage(t), "RONDO_BACKUP_DIR=" + filepath.Join(t.TempDir(), "backups")}
+	env := []string{"RONDO_IMAGE=" + sharedImage(t)}
 	p := &project{
-		engine: &engine{compose: e.compose, env: slices.Concat(freeNodePorts, env)},
+		engine: &engine{env: slices.Concat(e.env, freeNodePorts, env)},
 		name:   fmt.Sprint("rondo", os.Getpid(), strings.ToLower(t.Name())),
 		file:   file,
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := try(time.Minute, p.env, p.command("logs", "--tail=60")...)
-			t.Logf("%s", out)
+			printDetail(t, out)
 		}
 		if out, err := try(2*time.Minute, p.env, p.command("down", "-v", "--remove-orphans", "-t", "15")...); err != nil {
 			t.Errorf("%v\n%s", err, out)
@@ -178,7 +164,7 @@ func (e *engine) up(t *testing.T, file string) *project {
 }
 
 func (p *project) command(args ...string) []string {
-	return append(append([]string{}, p.compose...), append([]string{"-p", p.name, "-f", p.file}, args...)...)
+	return append([]string{"docker", "compose", "-p", p.name, "-f", p.file}, args...)
 }
 
 // container returns the ID of a service's container.

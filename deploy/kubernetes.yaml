@@ -39,6 +39,18 @@ spec:
   ports:
     - {name: http, port: 7070, targetPort: http}
 ---
+# Routes to unready nodes too. When no node is ready, they still serve r=1, w=1, health and the console.
+apiVersion: v1
+kind: Service
+metadata:
+  name: rondo-live
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
+spec:
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
+  ports:
+    - {name: http, port: 7070, targetPort: http}
+---
 # Restricts the peer and gossip ports to Rondo's nodes. A rule without "from" admits all sources.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -127,7 +139,7 @@ spec:
             # The certificate always covers the names that end in .svc or .local. These are the shorter ones.
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - {name: RONDO_HTTP_NAMES, value: "rondo.$(POD_NAMESPACE),.rondo-nodes,.rondo-nodes.$(POD_NAMESPACE)"}
+            - {name: RONDO_HTTP_NAMES, value: "rondo.$(POD_NAMESPACE),rondo-live.$(POD_NAMESPACE),.rondo-nodes,.rondo-nodes.$(POD_NAMESPACE)"}
             - {name: RONDO_ADMIN_PASSWORD_FILE, value: /admin/password}
           ports:
             - {name: http, containerPort: 7070}

@@ -66,7 +66,7 @@ func newPods(t *testing.T, e *engine, set statefulSet, clusterSecret string) *po
 			if t.Failed() {
 				out, _ := try(time.Minute, nil, "sh", "-c", "docker logs --tail=40 2>&1 "+
 					p.container(i))
-				t.Logf("%s:\n%s", p.container(i), out)
+				printDetail(t, p.container(i)+":\n"+out)
 			}
 			_, _ = try(time.Minute, nil, "docker", "rm", "-f", p.container(i))
 			_, _ = try(time.Minute, nil, "docker", "volume", "rm", p.container(i))

@@ -97,7 +97,7 @@ func TestAlertsOfPrometheus(t *testing.T) {
 		t.Fatalf("never %s; at the end: %s", what, seen)
 	}
 	await("quiet", func(up int, firing []string) bool {
-		return up == 3 && slices.Equal(firing, []string{"RondoBackupMissing"}) // nobody has made one
+		return up == 3 && len(firing) == 0
 	})
 	require.NoError(t, nodes[1].Kill())
 	await("an alert", func(_ int, firing []string) bool {

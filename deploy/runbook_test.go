@@ -30,13 +30,13 @@ import (
 )
 
 // F28: every command of the runbook works as written. A client behind the load balancer, which never
-// retries, sees no failure and loses no write.
+// retries, sees no failure and loses no write. The operator is not root, and has umask 077.
 func TestRunbook(t *testing.T) {
 	t.Parallel()
 	r := newRunbook(t)
 
 	r.follow(t, "Start a secured cluster")
-	assert.NotContains(t, r.shell(t, "docker compose logs"), "level=ERROR")
+	assert.NotRegexp(t, "level=ERROR|did you mean|world-readable", r.shell(t, "docker compose logs"))
 	assert.Equal(t, "401", r.shell(t, "curl -s --cacert .secrets/ca.pem -o /dev/null -w '%{http_code}' https://localhost:7060/v1/cluster"))
 	r.login = r.follow(t, "Log in")
 	r.follow(t, "Check the cluster")
@@ -49,7 +49,11 @@ func TestRunbook(t *testing.T) {
 	r.follow(t, "Start monitoring")
 	r.follow(t, "Grow to five nodes")
 	r.follow(t, "Back up")
-	r.shell(t, "! RONDO_BACKUP_KEEP=invalid sh compose-upgrade.sh")
+	r.shell(t, "echo RONDO_SLOW=invalid >> .env")
+	assert.Contains(t, r.shell(t, "! sh compose-upgrade.sh --settings 2>&1"), "does not run with these settings")
+	r.shell(t, "sed -i /^RONDO_SLOW=/d .env")
+	assert.Contains(t, r.shell(t, "! sh compose-upgrade.sh 2>&1"), "give the new image")
+	assert.Contains(t, r.shell(t, "! sh compose-upgrade.sh rondo:latest 2>&1"), "already run")
 	r.shell(t, "! sh compose-upgrade.sh rondo-test:missing")
 	require.Equal(t, started, r.startTimes(t, "n1 n2 n3"), "new profiles and refused upgrades must restart no node")
 
@@ -60,7 +64,9 @@ func TestRunbook(t *testing.T) {
 	require.Equal(t, started, r.startTimes(t, "n2 n3 n4 n5"), "up must restart no node during an upgrade")
 
 	const five = "n1 n2 n3 n4 n5"
+	started = r.startTimes(t, "prometheus")
 	r.follow(t, "Upgrade")
+	assert.NotEqual(t, started, r.startTimes(t, "prometheus"), "Prometheus must load the new alerts")
 	images := r.shell(t, "docker inspect -f '{{.Config.Image}}' $(docker compose ps -q "+five+")")
 	assert.Equal(t, slices.Repeat([]string{r.newImage}, 5), strings.Fields(images))
 	started = r.startTimes(t, five)
@@ -78,62 +84,114 @@ func TestRunbook(t *testing.T) {
 	require.NotEmpty(t, orders)
 	shop.checkOrders(t, orders)
 
+	r.checkNewBundle(t)
+	r.follow(t, "Copy the backups off the machine")
 	r.follow(t, "Delete the cluster")
 	assert.Empty(t, r.run(t, "docker", "volume", "ls", "-q", "--filter", "label=com.docker.compose.project="+r.name))
+	r.shell(t, "docker volume rm rondo_backups; rm -r .env .secrets") // fails unless "down -v" has kept the volume
+	r.follow(t, "Copy the backups to a new machine")
 	r.follow(t, "Restore the whole cluster")
-	r.newShop(t).checkOrders(t, orders)
+	shop.checkOrders(t, orders) // with the CA and the password of the old cluster
 	assert.Empty(t, r.sections, "sections that this test does not run")
 }
+
+// checkNewBundle moves the running cluster to another copy of the shipped files, with new settings.
+func (r *runbook) checkNewBundle(t *testing.T) {
+	t.Helper()
+	previous := r.dir
+	r.unpack(t, "next")
+	r.shell(t, "! docker compose up -d")
+	r.shell(t, "cp -Rp "+previous+"/{.env,.secrets} .")
+	r.shell(t, `printf '%s\n' RONDO_SLOW=7s RONDO_BACKUP_KEEP=9d RONDO_BACKUP_ENCRYPT=x >> .env
+		echo 'services: {n2: {environment: {RONDO_AUDIT: writes}}}' > compose.override.yaml`)
+	output := r.shell(t, "sh compose-upgrade.sh --settings")
+	assert.Regexp(t, `n3: rondo \S+ -> rondo \S+`, output)
+	assert.Regexp(t, "Warning: .*RONDO_BACKUP_ENCRYPT", output)
+	require.NoError(t, os.RemoveAll(previous))
+
+	settings := r.shell(t, "docker compose exec -T n2 rondo config print")
+	for _, setting := range []string{`slow\W+7s`, `backup-keep\W+9d`, `audit\W+writes`} {
+		assert.Regexp(t, setting, settings)
+	}
+	assert.Contains(t, r.shell(t, "api /v1/backups --retry 10 --retry-all-errors"), `"carts"`)
+	r.shell(t, "api '/v1/backups?wait=2m' -X POST")
+}
+
+// outagesHeading begins the second half of the runbook, which TestOneNodePerHost runs.
+const outagesHeading = "\n## Something is broken\n"
 
 // runbook runs the sections of the runbook in a copy of this directory.
 type runbook struct {
 	*engine
-	dir      string
-	name     string            // of the Compose project
-	address  string            // of the load balancer
-	newImage string            // to upgrade to
-	adapt    *strings.Replacer // from the names on the page to those of this test
-	sections []string          // those that have not run yet, each starting with its heading
-	login    string            // precedes every script
+	home       string // of the operator
+	dir        string
+	asOperator []string          // precedes every command, to give up root
+	name       string            // of the Compose project
+	address    string            // of the load balancer
+	newImage   string            // to upgrade to
+	adapt      *strings.Replacer // from the names on the page to those of this test
+	sections   []string          // those that have not run yet, each starting with its heading
+	login      string            // precedes every script
 }
 
 func newRunbook(t *testing.T) *runbook {
 	t.Helper()
 	e := newEngine(t)
-	e.requireCompose2(t)
-	requireRootForBackups(t)
 	ports, err := proc.FreePorts(1)
 	require.NoError(t, err)
+	home, err := os.MkdirTemp("", "runbook") // only its owner can enter the parent of t.TempDir
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(home)) })
+	page, _, _ := strings.Cut(read(t, guides+"runbook.md"), outagesHeading)
 	r := &runbook{
 		engine:   e,
-		dir:      t.TempDir(),
+		home:     home,
 		name:     fmt.Sprint("rondo", os.Getpid(), "runbook"),
 		address:  fmt.Sprint("localhost:", ports[0]),
-		newImage: sharedImage(t) + "-next",
-		sections: strings.Split(read(t, guides+"runbook.md"), "\n## ")[1:],
+		sections: strings.Split(page, "\n## ")[1:],
 	}
-	r.adapt = strings.NewReplacer("localhost:7060", r.address, "rondo-secure", r.name, "rondo:0.1.1", r.newImage)
-	e.run(t, "docker", "tag", sharedImage(t), r.newImage)
-	t.Cleanup(func() { e.run(t, "docker", "rmi", r.newImage) })
+	if os.Getuid() == 0 {
+		e.run(t, "chown", "54321:54321", home)
+		docker := e.run(t, "stat", "-L", "-c", "%g", "/var/run/docker.sock")
+		r.asOperator = []string{"setpriv", "--reuid=54321", "--regid=54321", "--groups=" + docker, "env", "HOME=" + home}
+	}
+	r.adapt = strings.NewReplacer("localhost:7060", r.address, "rondo_", r.name+"_", "rondo:", r.name+":", "~/", home+"/")
+	r.newImage = r.name + ":0.1.1"
+	e.run(t, "docker", "tag", sharedImage(t), r.name+":latest")
+	t.Cleanup(func() {
+		tags := e.run(t, "docker", "images", "--format", "{{.Repository}}:{{.Tag}}", r.name)
+		e.run(t, append([]string{"docker", "rmi"}, strings.Fields(tags)...)...)
+	})
+	container := e.run(t, "docker", "create", sharedImage(t))
+	e.run(t, "docker", "commit", container, r.newImage) // the same program, with another image ID
+	e.run(t, "docker", "rm", "-v", container)
 	e.env = slices.Concat(freeNodePorts, []string{
 		"COMPOSE_PROJECT_NAME=" + r.name,
 		"HAPROXY_IMAGE=" + e.imageOf(t, "haproxy", "-W", "-db", "-f", "/usr/local/etc/haproxy/haproxy.cfg"),
 		"PROMETHEUS_IMAGE=" + e.imageOf(t, "prometheus", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus"),
 		"PROMETHEUS_PORT=",
 		fmt.Sprint("RONDO_PORT_LB=", ports[0]),
-		"RONDO_BACKUP_INTERVAL=off", // at midnight, a scheduled backup would get in the way of the others
 	})
 
-	e.run(t, "cp", "-R", "compose.yaml", "compose.secure.yaml", "compose-upgrade.sh", "compose", "prometheus", r.dir)
-	r.shell(t, "chmod -R a+rX .; echo RONDO_IMAGE="+sharedImage(t)+" > .env")
-	r.shell(t, `sed -i '/^  grafana:/,$s/\[monitoring]/[not-in-debian]/' compose.yaml`)
+	r.unpack(t, "first")
+	r.shell(t, "echo RONDO_BACKUP_INTERVAL=off > .env") // at midnight, a scheduled backup would get in the way of the others
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(r.shell(t, "docker compose logs --tail=60"))
+			printDetail(t, r.shell(t, "docker compose logs --tail=60"))
 		}
-		r.shell(t, "COMPOSE_PROFILES=lb,monitoring,scale docker compose down -v -t 0")
+		r.shell(t, "COMPOSE_PROFILES=lb,monitoring,scale docker compose down -v -t 0; docker volume rm -f rondo_backups")
 	})
 	return r
+}
+
+// unpack copies the shipped files to a new directory, which only the operator can read, and changes to it.
+func (r *runbook) unpack(t *testing.T, name string) {
+	t.Helper()
+	r.dir = filepath.Join(r.home, name)
+	require.NoError(t, os.Mkdir(r.dir, 0o700))
+	r.run(t, "cp", "-R", "compose.yaml", "compose-upgrade.sh", "compose", "prometheus", r.dir)
+	r.run(t, "chown", "-R", "--reference", r.home, r.dir)
+	r.shell(t, `chmod -R go= .; sed -i '/^  grafana:/,$s/\[monitoring]/[not-in-debian]/' compose.yaml`)
 }
 
 // imageOf builds an image that runs an installed program without root, as its official image does.
@@ -146,7 +204,7 @@ func (e *engine) imageOf(t *testing.T, program string, args ...string) string {
 	}
 	entrypoint, err := json.Marshal(append([]string{path}, args...))
 	require.NoError(t, err)
-	name := fmt.Sprintf("rondo-test-%s:%d", program, os.Getpid())
+	name := fmt.Sprintf("rondo-test-%s:%d-%s", program, os.Getpid(), t.Name())
 	const script = `cd "$1"
 		cp --parents "$2" $(ldd "$2" | grep -o '/[^ ]*') .
 		mkdir "$(basename "$2")" # for its data
@@ -159,7 +217,8 @@ func (e *engine) imageOf(t *testing.T, program string, args ...string) string {
 // shell runs a script that must succeed, and returns its standard output.
 func (r *runbook) shell(t *testing.T, script string) string {
 	t.Helper()
-	return r.run(t, "env", "-C", r.dir, "bash", "-euo", "pipefail", "-c", r.adapt.Replace(r.login+script))
+	command := []string{"env", "-C", r.dir, "bash", "-euo", "pipefail", "-c", "umask 077\n" + r.adapt.Replace(r.login+script)}
+	return r.run(t, slices.Concat(r.asOperator, command)...)
 }
 
 var (
@@ -181,7 +240,7 @@ func (r *runbook) follow(t *testing.T, heading string) string {
 		script += block[1]
 	}
 	require.NotEmpty(t, script, heading)
-	t.Log(time.Now().Format(time.TimeOnly), heading)
+	printDetail(t, heading)
 	output := r.shell(t, script)
 	for _, promise := range promisedOutput.FindAllStringSubmatch(script, -1) {
 		for part := range strings.SplitSeq(promise[1], "…") {

@@ -6,6 +6,9 @@ rule_files: [rules.yaml]
 
 scrape_configs:
   - job_name: rondo
+    scheme: https
+    basic_auth: {username: prometheus, password_file: /run/secrets/prometheus-password}
+    tls_config: {ca_file: /run/secrets/ca.pem}
     static_configs:
       - targets: ["n1:7070", "n2:7070", "n3:7070"]
     # The optional nodes are targets only while they run. If one dies, the other members report it.

@@ -47,12 +47,14 @@ func bundleFiles(source fs.FS, version string) ([]archiveEntry, error) {
 		switch {
 		case path.Ext(f.name) == ".md":
 			files[i].data = []byte(linkToRepository(f.name, string(f.data), bundled, version))
-		case strings.HasPrefix(f.name, "deploy/compose.") && f.name != "deploy/compose.secure.yaml": // which names no image
-			text, err := composeForRelease(string(f.data), version)
+		case f.name == composeNodeFile:
+			text, err := nodeForRelease(string(f.data), version)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", f.name, err)
 			}
 			files[i].data = []byte(text)
+		case path.Dir(f.name) == "deploy/demo":
+			files[i].data = []byte(demoForRelease(string(f.data)))
 		}
 	}
 	return files, nil
@@ -66,6 +68,9 @@ var bundledExtensions = []string{".md", ".png", ".svg", ".json", ".yaml", ".yml"
 func belongsInBundle(name string) bool {
 	if name == "LICENSE" || name == "deploy/compose-upgrade.sh" || strings.HasPrefix(name, chartDir+"/") {
 		return true
+	}
+	if strings.HasPrefix(path.Base(name), "compose.override.") {
+		return false // it belongs to a cluster that runs in this source tree
 	}
 	isForTests := strings.Contains(name, "_test.") || strings.Contains(name, "/testdata/")
 	return !isForTests && slices.Contains(bundledExtensions, path.Ext(name))
@@ -81,7 +86,7 @@ func readTree(source fs.FS, root string, selected func(name string) bool) ([]arc
 		}
 		isHidden := strings.HasPrefix(entry.Name(), ".")
 		if isHidden && entry.IsDir() {
-			return fs.SkipDir // it may be unreadable, like the backups of compose.yaml
+			return fs.SkipDir // such as the .secrets of a Compose cluster
 		}
 		if isHidden || entry.IsDir() || !selected(name) {
 			return nil
@@ -114,15 +119,20 @@ func linkToRepository(page, text string, bundled map[string]bool, version string
 // composeBuildSection matches the build section of a service.
 var composeBuildSection = regexp.MustCompile(`(?m)^    build:.*\n(      .*\n)+`)
 
-// composeForRelease changes a Compose file to run the release's image instead of building one from
-// the source tree.
-func composeForRelease(text, version string) (string, error) {
-	const image = "${RONDO_IMAGE:-rondo}"
+// demoForRelease changes a Compose file so that it does not build an image from the source tree.
+func demoForRelease(text string) string {
 	text = composeBuildSection.ReplaceAllString(text, "")
-	if !strings.Contains(text, image) || strings.Contains(text, "build:") {
-		return "", fmt.Errorf("the image must be %s, and a build section must be a block that is indented by four spaces", image)
+	return strings.ReplaceAll(text, " --build", "")
+}
+
+// composeNodeFile defines the node that all Compose files extend.
+const composeNodeFile = "deploy/compose/node.yaml"
+
+// nodeForRelease makes the release's image the default in composeNodeFile.
+func nodeForRelease(text, version string) (string, error) {
+	const image = "${RONDO_IMAGE:-rondo}"
+	if !strings.Contains(text, image) {
+		return "", fmt.Errorf("the image must be %s", image)
 	}
-	text = strings.ReplaceAll(text, image, "${RONDO_IMAGE:-rondo:"+version+"}")
-	text = strings.ReplaceAll(text, " --build", "")
-	return "# First load the image: docker load -i rondo_" + version + "_image_amd64.tar.gz\n#\n" + text, nil
+	return strings.ReplaceAll(text, image, "${RONDO_IMAGE:-rondo:"+version+"}"), nil
 }

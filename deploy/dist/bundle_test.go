@@ -53,13 +53,17 @@ func TestBundleIsSelfContained(t *testing.T) {
 	}
 	assert.GreaterOrEqual(t, checked, 100, "checked references")
 
-	for _, name := range []string{"deploy/compose.yaml", "deploy/compose.regions.yaml"} {
+	for _, name := range []string{"deploy/compose.yaml", "deploy/host/compose.yaml", "deploy/demo/compose.yaml", "deploy/demo/compose.regions.yaml"} {
 		text, err := fs.ReadFile(bundle, name)
 		require.NoError(t, err)
 		assert.NotContains(t, string(text), "build", name)
 		assert.NotContains(t, string(text), "Dockerfile", name)
-		assert.Contains(t, string(text), "image: ${RONDO_IMAGE:-rondo:1.2.3}\n", name)
 	}
+	require.Contains(t, bundle, composeNodeFile)
+	assert.Contains(t, string(bundle[composeNodeFile].Data), "image: ${RONDO_IMAGE:-rondo:1.2.3}\n")
+	assert.Contains(t, bundle, "deploy/compose/defaults.env")
+	assert.Contains(t, bundle, "deploy/host/defaults.env")
+	assert.Contains(t, bundle, "deploy/demo/demo.env")
 }
 
 func TestLinksToSourceCodePointToTheTag(t *testing.T) {

@@ -71,8 +71,8 @@ func (b *builder) buildContainerImage(goarch string, files []archiveEntry, tags 
 
 // imageLayer returns the image's only layer: the writable directories, the binary and the licenses.
 func (b *builder) imageLayer(files []archiveEntry) ([]byte, error) {
-	entries := []archiveEntry{{"data/", 0o755, nil}, {"secret/", 0o700, nil}, {"tmp/", 0o755, nil}}
-	owners := map[string]int{"data/": containerUID, "secret/": containerUID, "tmp/": containerUID}
+	entries := []archiveEntry{{"backups/", 0o700, nil}, {"data/", 0o755, nil}, {"secret/", 0o700, nil}, {"tmp/", 0o755, nil}}
+	owners := map[string]int{"backups/": containerUID, "data/": containerUID, "secret/": containerUID, "tmp/": containerUID}
 	for _, f := range files {
 		if f.name == "rondo" || f.name == "LICENSE" || f.name == "NOTICES" {
 			entries = append(entries, f)

@@ -79,9 +79,9 @@ groups:
         expr: rondo_fenced == 1
         labels: {severity: critical}
         annotations:
-          summary: Node {{ $labels.instance }} was fenced by a forced failover and rejects reads and writes.
+          summary: Node {{ $labels.instance }} was fenced by a rebuild or a forced failover, and rejects reads and writes.
           description: >-
-            Move its clients to the surviving region. Save its unreplicated writes with "rondo
+            Move its clients to the surviving nodes. Save its unreplicated writes with "rondo
             export --salvage", then empty its data directory.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodefenced
 
@@ -111,11 +111,11 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoreplicationlaghigh
 
       - alert: RondoNodeLagging
-        expr: max by (name, region) (rondo_lagging_peer_seconds) > 60
+        expr: max by (peer, region) (rondo_lagging_peer_seconds) > 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The replication lag of node {{ $labels.name }} is {{ $value | humanizeDuration }}.
+          summary: The replication lag of node {{ $labels.peer }} is {{ $value | humanizeDuration }}.
           description: >-
             It is up, but has missed writes, so reads at r=one through it can be stale. Check its
             disk and its network.
@@ -157,7 +157,7 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondomemberremoved
 
       - alert: RondoNodeCutOff
-        expr: max(rondo_members{health="dead",state="member"}) > 0 and on() min(up{job="rondo"}) == 1
+        expr: max(rondo_members{health!="alive",state="member"}) > 0 and on() min(up{job="rondo"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -166,6 +166,17 @@ groups:
             Run "rondo status" against each node to see which connections fail. Check the gossip and
             peer ports, and --advertise.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodecutoff
+
+      # The excluded codes have alerts of their own.
+      - alert: RondoHealthWarning
+        expr: max by (code) (rondo_warnings{code!~"auto_removal|backup|peer_port_blocked|ring_conflict|writes_paused"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The health report has had the warning {{ $labels.code }} for 30 minutes.
+          description: >-
+            Run "rondo status", or request /v1/cluster/health, to see the nodes and what to do.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondohealthwarning
 
       - alert: RondoOverloaded
         expr: sum by (instance) (rate(rondo_http_errors_total{error="overloaded"}[2m])) > 0.1
@@ -232,9 +243,9 @@ groups:
             Check the disk, because it is likely to fail again.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodamage
 
-      # rondo_members has no series for dead members while there are none.
+      # rondo_members has no series for members that are down while there are none.
       - alert: RondoRepairBehind
-        expr: max by (instance) (rondo_repair_lag_seconds) > 3600 unless on() rondo_members{health="dead",state="member"}
+        expr: max by (instance) (rondo_repair_lag_seconds) > 3600 unless on() rondo_members{health!="alive",state="member"}
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -271,7 +282,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The last backup failed, or an incomplete restore has suspended backups.
+          summary: The last backup failed, or backups are suspended.
           description: >-
             GET /v1/jobs and the console's Backups page show the error, and what to do.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupfailing
@@ -288,15 +299,38 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupold
 
       # The metric is absent until the first backup succeeds, so RondoBackupOld does not cover this.
+      # A long "for" would start over whenever the cluster or Prometheus is switched off.
       - alert: RondoBackupMissing
-        expr: absent(rondo_backup_age_seconds) and on() max(up{job="rondo"}) == 1
-        for: 26h
+        expr: absent(rondo_backup_age_seconds) and on() abs(time() - min(rondo_cluster_founded_timestamp_seconds)) > 26 * 3600
+        for: 30m
         labels: {severity: warning}
         annotations:
           summary: The cluster has never been backed up.
           description: >-
             Set --backup-to and --backup-interval, or look for a failed job in GET /v1/jobs.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupmissing
+
+      - alert: RondoBackupDamaged
+        expr: max(rondo_backups_damaged) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the backups cannot be restored completely."
+          description: >-
+            GET /v1/backups shows which. Check the storage, and put back good copies of the files,
+            or delete those backups.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupdamaged
+
+      - alert: RondoBackupsLost
+        expr: max(rondo_backups_lost) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Backups have vanished from the backup location.
+          description: >-
+            Check its mount and its lifecycle rules. Put the files back, or accept the loss with a
+            forced backup.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupslost
 
       - alert: RondoCertificateExpiresSoon
         expr: rondo_http_certificate_expiry_seconds > 0 < 14 * 86400

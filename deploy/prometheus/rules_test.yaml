@@ -57,6 +57,7 @@ tests:
     interval: 4m
     input_series:
       - {series: 'up{job="rondo", instance="n1"}', values: 1x450}
+      - {series: 'rondo_cluster_founded_timestamp_seconds', values: 0x450}
       - {series: 'rondo_backup_age_seconds', values: _x420 0+240x30}
     promql_expr_test:
       - expr: *firing
@@ -69,6 +70,17 @@ tests:
       - expr: *firing
         eval_time: 29h
         exp_samples: []
+
+  - name: a cluster without a backup runs for eight hours a day
+    interval: 4m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x120 _x240 1x120}
+      - {series: 'rondo_cluster_founded_timestamp_seconds', values: 0x120 _x240 0x120}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{alertname="RondoBackupMissing", severity="warning"}', value: 1}
 
   - name: a certificate expires
     interval: 1m
@@ -190,6 +202,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="RondoTwoRings", severity="critical"}', value: 1}
 
+  - name: a warning outlasts a rolling restart
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x40}
+      - {series: 'rondo_warnings{instance="n1", code="version_mismatch"}', values: 1x40}
+      - {series: 'rondo_warnings{instance="n1", code="backup"}', values: 1x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="RondoHealthWarning", severity="warning"}', value: 1}
+
   - name: a node is fenced
     interval: 1m
     input_series:
@@ -216,7 +243,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="rondo", instance="n1"}', values: 1x30}
-      - {series: 'rondo_lagging_peer_seconds{instance="n1", peer="a3", name="n3", region="eu"}', values: 10+60x30}
+      - {series: 'rondo_lagging_peer_seconds{instance="n1", peer="n3", region="eu"}', values: 10+60x30}
     promql_expr_test:
       - expr: *firing
         eval_time: 10m
@@ -227,7 +254,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="rondo", instance="n1"}', values: 1x30}
-      - {series: 'rondo_lagging_peer_seconds{instance="n1", peer="a3", name="n3", region="eu"}', values: _x6 3600 3660 stale}
+      - {series: 'rondo_lagging_peer_seconds{instance="n1", peer="n3", region="eu"}', values: _x6 3600 3660 stale}
     promql_expr_test:
       - expr: *firing
         eval_time: 9m
@@ -471,4 +498,32 @@ tests:
           - {labels: '{alertname="RondoBackupFailing", severity="warning"}', value: 1}
       - expr: *firing
         eval_time: 25m
+        exp_samples: []
+
+  - name: two backups are damaged, and then deleted
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_backups_damaged', values: 2x10 0x4}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoBackupDamaged", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+
+  - name: backups vanish, and then return
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_backups_lost', values: 1x10 0x4}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoBackupsLost", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 15m
         exp_samples: []

@@ -121,8 +121,10 @@ provision:
 backup:
   # Let the nodes back up the cluster.
   enabled: false
-  # Time between backups, or `"off"` to back up only on request. `24h` means at midnight UTC.
+  # Time between backups, or `"off"` to back up only on request.
   interval: 24h
+  # Time of day in UTC from which the interval counts, such as `"02:30"`. Empty means midnight.
+  time: ""
   # Retention policy, in hours, days and weeks. Empty keeps all backups.
   keep: 24h,7d,12w
   # Public keys of age to which backups are encrypted. Empty means no encryption.
@@ -131,7 +133,7 @@ backup:
   identitySecret: ""
   # Include users and their password hashes.
   users: false
-  # Pause writes during scheduled backups, so that each shows one point in time.
+  # Pause writes to linearizable buckets while scheduled backups read them.
   consistent: false
   # PersistentVolumeClaim to back up to, which all nodes mount (`ReadWriteMany`). Set either this or
   # `backup.s3.url`.

@@ -55,6 +55,9 @@ app.kubernetes.io/name: {{ .Chart.Name }}, app.kubernetes.io/instance: {{ .Relea
 {{- $backup := .Values.backup -}}
 - {name: RONDO_BACKUP_TO, value: {{ $backup.s3.url | default (printf "/backup/%s" (include "rondo.fullname" .)) | quote }}}
 - {name: RONDO_BACKUP_INTERVAL, value: {{ $backup.interval | quote }}}
+{{- with $backup.time }}
+- {name: RONDO_BACKUP_TIME, value: {{ . | quote }}}
+{{- end }}
 {{- with $backup.keep }}
 - {name: RONDO_BACKUP_KEEP, value: {{ . | quote }}}
 {{- end }}

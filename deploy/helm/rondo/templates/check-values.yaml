@@ -117,6 +117,16 @@ value by itself.
   {{- if not (or .s3.url .existingClaim) }}
     {{- fail "backups need a location: set backup.s3.url or backup.existingClaim" }}
   {{- end }}
+  {{- if .time }}
+    {{- $units := dict "s" 1 "m" 60 "h" 3600 "d" 86400 }}
+    {{- $seconds := 0 }}
+    {{- range regexFindAll "[0-9]+[smhd]" .interval -1 }}
+      {{- $seconds = add $seconds (mul (atoi (trimAll "smhd" .)) (get $units (trunc -1 .))) }}
+    {{- end }}
+    {{- if or (not $seconds) (and (mod 86400 $seconds) (mod $seconds 86400)) }}
+      {{- fail "backup.time needs a backup.interval that divides a day or is a number of days, such as 6h, 24h or 7d" }}
+    {{- end }}
+  {{- end }}
   {{- if and .existingClaim (compact (values .s3)) }}
     {{- fail "backup.existingClaim and backup.s3 are both set: remove one" }}
   {{- end }}

@@ -28,3 +28,15 @@ spec:
   selector: { {{- include "rondo.selector" . -}} }
   ports:
     - {name: http, port: 7070, targetPort: http}
+---
+# Routes to unready nodes too. When no node is ready, they still serve r=1, w=1, health and the console.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "rondo.fullname" . }}-live
+  labels: {{ include "rondo.labels" . }}
+spec:
+  publishNotReadyAddresses: true
+  selector: { {{- include "rondo.selector" . -}} }
+  ports:
+    - {name: http, port: 7070, targetPort: http}

@@ -104,7 +104,7 @@ spec:
             # The certificate always covers the names that end in .svc or .local. These are the shorter ones.
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - {name: RONDO_HTTP_NAMES, value: "{{ $name }}.$(POD_NAMESPACE),.{{ $name }}-nodes,.{{ $name }}-nodes.$(POD_NAMESPACE){{ range .Values.tls.hostNames }},{{ . }}{{ end }}"}
+            - {name: RONDO_HTTP_NAMES, value: "{{ $name }}.$(POD_NAMESPACE),{{ $name }}-live.$(POD_NAMESPACE),.{{ $name }}-nodes,.{{ $name }}-nodes.$(POD_NAMESPACE){{ range .Values.tls.hostNames }},{{ . }}{{ end }}"}
             {{- if .Values.admin.existingSecret }}
             - {name: RONDO_ADMIN_PASSWORD_FILE, value: /admin/password}
             {{- end }}
