@@ -136,7 +136,7 @@ stress: ## find flaky tests: run the quick tests COUNT times with random pauses;
 ## Parts of test-full
 
 # The tests of package node that simulate whole clusters for many seeds or scripts.
-SIMULATIONS = ^Test(Simulation|ReferenceModel|Scripts|Regions|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
+SIMULATIONS = ^Test(Simulation|Progress|ReferenceModel|Scripts|Regions|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
 # The pattern of the tests that do more at a higher effort. The others have run in "make test".
 SCALED = $$($(GO) -C internal/tools run ./scaled $$($(GO) list -f '{{.Dir}}' ./...))
@@ -209,9 +209,11 @@ dynamodb: ## DynamoDB's API with the AWS SDKs and the AWS CLI; needs python3-bot
 openapi: ## a client that oapi-codegen generates from the OpenAPI document
 	cd internal/test/openapi && $(SYSTEM_TEST) .
 
+# With -v, the logs of the containers would bury the reason for a failure. CI does not need -v to
+# notice skipped tests, because they fail there.
 .PHONY: deploy-test
 deploy-test: ## the runbook, Compose, Kubernetes, alerts and releases; needs root, Docker, prometheus, haproxy
-	$(SYSTEM_TEST) -parallel 4 ./deploy/...
+	$(TEST) -tags system $(if $(CI),,-v) -parallel 4 ./deploy/...
 
 .PHONY: browser
 browser: ## the console and the TypeScript client in a browser; needs chromium, tsc. SHOTS=DIR keeps screenshots

@@ -33,6 +33,7 @@ const (
 	Nginx       Config = "nginx/rondo.conf"
 	HAProxyHTTP Config = "haproxy/http.cfg"
 	HAProxyTCP  Config = "haproxy/tcp.cfg"
+	Compose     Config = "compose/haproxy.cfg"
 )
 
 // nginxMain takes the place of /etc/nginx/nginx.conf. Without a master process, no worker can outlive
@@ -53,8 +54,8 @@ http {
 }
 `
 
-// haproxyService matches the settings that only a system service can use.
-var haproxyService = regexp.MustCompile(`(?m)^ +(chroot|user|group) .*\n`)
+// haproxyService matches the settings that only a system service or a container can use.
+var haproxyService = regexp.MustCompile(`(?m)^ +(chroot|user|group|uid|gid|default-server resolvers) .*\n`)
 
 // Balancer is a running nginx or HAProxy. The cluster's CA has signed its certificate.
 type Balancer struct {
@@ -96,6 +97,12 @@ func Start(t *testing.T, config Config, nodes []string, cluster *secret.Secret, 
 		"10.0.0.1:7070", nodes[0],
 		"10.0.0.2:7070", nodes[1],
 		"10.0.0.3:7070", nodes[2],
+		"n1:7070", nodes[0],
+		"n2:7070", nodes[1],
+		"n3:7070", nodes[2],
+		"n4:7070", "127.0.0.1:1", // absent, as without the profile "scale"
+		"n5:7070", "127.0.0.1:1",
+		"bind :7060", "bind " + b.Address,
 		"listen 443", "listen " + b.Address,
 		"bind :443", "bind " + b.Address,
 		"bind :7070", "bind " + b.Address,

@@ -41,6 +41,7 @@ func testBucketSettings(c *console) {
 		c.t.Error("exactly 3 immutable settings are disabled: got false, want true")
 	}
 	c.fill("Default TTL", "1h")
+	c.fill("Backups", "false")
 	c.inspect("bucket-settings")
 	c.api("PUT", "/v1/buckets/cache", `{"index":["email"]}`) // another admin
 	c.press("Save")
@@ -49,7 +50,7 @@ func testBucketSettings(c *console) {
 	c.press("Save")
 	c.answer("Change")
 	c.shows("Saved.")
-	c.wantSettings("cache", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","ttl":"1h","index":["email"]}`)
+	c.wantSettings("cache", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","ttl":"1h","index":["email"],"backup":false}`)
 
 	c.press("Reset")
 	c.answer("Reset")

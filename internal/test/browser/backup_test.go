@@ -3,8 +3,11 @@ package browser
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
@@ -92,4 +95,78 @@ func TestBackupAndRestore(t *testing.T) {
 	b.answer("Restore")
 	b.shows("Restore of bucket carts: succeeded")
 	assert.Equal(t, "milk", value("carts/bob"))
+}
+
+// A cluster that encrypts its backups inherits the location of one that did not.
+func TestKeepDeleteAndTakeOverBackups(t *testing.T) {
+	t.Parallel()
+	location := t.TempDir()
+	startNode := func(args ...string) string {
+		return cluster(t, 1, func(all []*proc.Process) {
+			all[0].Args = append(all[0].Args, "--backup-to", location)
+			all[0].Args = append(all[0].Args, args...)
+		})[0].URL()
+	}
+	damage := func(pattern string) {
+		files, err := filepath.Glob(filepath.Join(location, pattern))
+		require.NoError(t, err)
+		require.NotEmpty(t, files)
+		for _, file := range files {
+			require.NoError(t, os.Truncate(file, 10))
+		}
+	}
+	former := startNode()
+	request(t, "PUT", former+"/v1/kv/carts/alice", "tea")
+	request(t, "POST", former+"/v1/backups?wait=1m", "")
+	timeOfDay := time.Now().UTC().Add(12 * time.Hour).Format("15:04")
+	node := startNode("--backup-interval", "24h", "--backup-time", timeOfDay, "--backup-encrypt-to", "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p")
+
+	b := open(t, node+"/#/backups", "409")
+	b.shows("at " + timeOfDay + " UTC")
+	b.shows("From another cluster")
+	b.press("Restore …")
+	b.press("Dry run")
+	b.shows("is not encrypted")
+	b.tick("Trust this unencrypted backup, even if the nodes encrypt theirs")
+	b.press("Dry run")
+	b.shows("1 would be restored")
+	b.press("Close")
+
+	b.press("Keep or delete …")
+	b.fill("Keep until", "2999-12-31")
+	b.press("Keep")
+	b.shows("Nothing was changed.")
+	b.tick("Force it, even if the location belongs to another cluster")
+	b.inspect("backup-keep")
+	b.press("Keep")
+	b.shows("Kept until 2999-12-31")
+
+	damage("data/*")
+	b.press("Back up now")
+	b.shows("Backup: failed")
+	b.tick("Force it: take the location over, and accept missing data")
+	b.press("Back up now")
+	b.answer("Back up")
+	b.shows("Backup: succeeded")
+	b.shows("Damaged")
+	b.inspect("backup-damaged")
+
+	deleteNewest := func() {
+		b.press("Keep or delete …")
+		b.press("Delete")
+		b.fill("Type", "delete")
+		b.answer("Delete")
+	}
+	deleteNewest()
+	b.until(`document.querySelectorAll('tbody tr').length === 1`)
+	b.shows("Deletion of the backup of")
+
+	damage("backups/*Z-*.json")
+	b.press("Keep or delete …")
+	b.press("Release")
+	b.answer("Release")
+	b.shows("The backup was released.")
+	b.shows("cannot be used")
+	deleteNewest()
+	b.shows("No backups yet.")
 }

@@ -7,6 +7,9 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // No page looks healthy after the node that serves the console has frozen or died.
@@ -93,6 +99,75 @@ func TestWithoutQuorum(t *testing.T) {
 	b.inspect("node-down")
 }
 
+// A crash is an incident even if no node was left to see it.
+func TestCrashOfAllNodes(t *testing.T) {
+	t.Parallel()
+	node := cluster(t, 1, nil)[0]
+	require.Eventually(t, func() bool {
+		info, err := os.Stat(filepath.Join(node.Data, "events.jsonl"))
+		return err == nil && info.Size() > 0
+	}, time.Minute, 50*time.Millisecond)
+	require.NoError(t, node.Kill())
+	require.NoError(t, node.Start())
+	require.Eventually(t, func() bool {
+		response, err := http.Get(node.URL() + "/livez")
+		return err == nil && response.Body.Close() == nil
+	}, time.Minute, 50*time.Millisecond)
+
+	b := open(t, node.URL()+"/#/events")
+	b.shows("All problems are resolved.")
+	b.shows("n1 restarted after a crash.")
+}
+
+// An operator can log in to the last node, through a proxy that hides the addresses of the others.
+func TestSurvivorBehindAProxy(t *testing.T) {
+	t.Parallel()
+	secretFile := filepath.Join(t.TempDir(), "secret")
+	nodes := cluster(t, 3, func(all []*proc.Process) {
+		require.NoError(t, proc.Secure(all, secretFile))
+		all[0].Env = append(all[0].Env, "RONDO_CAHCE=hunter2")
+	})
+	clusterSecret, err := secret.Open(secretFile, nil)
+	require.NoError(t, err)
+	node := strings.Replace(nodes[0].URL(), "https:", "http:", 1) // allowed on loopback
+	proxy := overridingProxy(t, node, &sync.Map{})
+	c := &console{tab: open(t, proxy, "status of 401", "status of 502", "net::ERR_"), node: node, adminPassword: clusterSecret.AdminPassword()}
+	password := c.addUser("ops", "admin")
+
+	require.NoError(t, proc.KillAll(nodes[1:]))
+	poll.Until(t, "the survivor is not ready", time.Minute, 200*time.Millisecond, func() error {
+		response, err := http.Get(node + "/readyz")
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		return poll.Equal(http.StatusServiceUnavailable, response.StatusCode)
+	})
+	c.logIn("ops", password)
+	c.shows("n2 and n3 are down")
+	c.until("document.querySelector('.ring svg')?.textContent.includes('1 / 3')")
+	c.shows("On n1: the unknown setting RONDO_CAHCE (did you mean RONDO_CACHE?)")
+	c.lacks("hunter2")
+	c.inspect("survivor")
+
+	require.NoError(t, nodes[0].Kill())
+	c.shows("Retrying.")
+	c.lacks("Every node serves this console")
+}
+
+// The summary and the member list are separate responses, and a node may fail between them.
+func TestPagesFollowTheHealthSummary(t *testing.T) {
+	t.Parallel()
+	var overrides sync.Map
+	overrides.Store("/v1/cluster/health", api.ClusterHealth{
+		Status: "degraded", Message: "Degraded: n2 is down. Start it.", Up: 1, Members: 2, Down: []string{"n2"}, Warnings: []api.Warning{},
+	})
+	b := open(t, overridingProxy(t, cluster(t, 2, nil)[0].URL(), &overrides))
+	b.shows("Start it.")
+	b.until("document.querySelector('.ring svg')?.textContent.includes('1 / 2')")
+	b.shows("unreachable")
+}
+
 // overridingProxy serves a node, but responds with the document that overrides has for a path, if any.
 func overridingProxy(t *testing.T, node string, overrides *sync.Map) string {
 	target, err := url.Parse(node)
@@ -117,13 +192,14 @@ func TestPastEventsDoNotChange(t *testing.T) {
 		return api.Event{At: at, Kind: "writes_delivered", Node: "n2", Count: count, Text: fmt.Sprint(count, " writes"), SeenBy: witnesses}
 	}
 	var overrides sync.Map
-	overrides.Store("/v1/events", api.Events{Events: []api.Event{delivered(at, 485, "n1", "n3")}})
+	overrides.Store("/v1/events", api.Events{Incidents: []api.Incident{}, Events: []api.Event{delivered(at, 485, "n1", "n3")}})
 	b := open(t, overridingProxy(t, cluster(t, 1, nil)[0].URL(), &overrides)+"/#/events")
 	b.shows("delivered 485 missed writes")
 
 	// n1 reports only its own share of that event, and another event.
 	overrides.Store("/v1/events", api.Events{
 		Events:      []api.Event{delivered(at.Add(9*time.Second), 15, "n1"), delivered(at.Add(time.Second), 386, "n1")},
+		Incidents:   []api.Incident{},
 		Unreachable: map[string]string{"n3": "it is down"},
 	})
 	b.refresh()

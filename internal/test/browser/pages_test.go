@@ -215,6 +215,8 @@ func TestAnIncident(t *testing.T) {
 	later.until("performance.getEntriesByType('resource').filter(" +
 		"(e) => /history\\?span=\\d+s/.test(e.name)).length > 2")
 	later.shows("Healthy:")
+	later.shows("node down")
+	later.shows("incomplete: lacks nodes")
 }
 
 // The bucket list works with ten thousand buckets.

@@ -27,6 +27,8 @@ var featureScenarios = scenarios{
 	"levels and receipts":   (*scenario).levelsAndReceipts,
 	"siblings":              (*scenario).mergeSiblings,
 	"conditions":            (*scenario).conditions,
+	"key must exist":        (*scenario).keyMustExist,
+	"bounds":                (*scenario).bounds,
 	"session":               (*scenario).session,
 	"pages":                 (*scenario).pages,
 	"batch":                 (*scenario).batch,
@@ -84,6 +86,37 @@ func (s *scenario) conditions() {
 	s.do(s.command("put", linearizable, "second").with(unchanged))
 	s.failWith(api.CodePreconditionFailed, api.NotApplied, s.command("delete", linearizable, "").with(unchanged))
 	assert.Equal(s, []string{"second"}, s.stored(linearizable, s.key))
+}
+
+func (s *scenario) keyMustExist() {
+	replace := s.command("put", linearizable, "second").with(Options{IfMatch: api.Exists})
+	check := s.operation("check", "", "")
+	check.Context = api.Exists
+	commit := commitOf(check, s.operation("put", "other", "v"))
+	s.failWith(api.CodePreconditionFailed, api.NotApplied, replace)
+	s.failWith(api.CodePreconditionFailed, api.NotApplied, commit)
+
+	// The key may still be created before a lost attempt arrives.
+	s.openProxied().writes.next(disconnect)
+	s.failWith(api.CodePreconditionFailed, api.Unknown, replace)
+
+	s.store(linearizable, s.key, "first")
+	revision := s.do(replace).Context
+	assert.Equal(s, revision, s.do(commit).Objects[0].Context)
+	assert.Equal(s, []string{"second"}, s.stored(linearizable, s.key))
+}
+
+func (s *scenario) bounds() {
+	const patch = `{"n":{"$add":1,"$max":1}}`
+	increment := s.command("patch", linearizable, patch).with(Options{Once: true})
+	s.do(increment)
+	s.failWith(api.CodeOutOfBounds, api.NotApplied, increment)
+	s.failWith(api.CodeOutOfBounds, api.NotApplied, commitOf(s.operation("patch", "", patch)))
+
+	// The number may still fall before a lost attempt arrives.
+	s.openProxied().writes.next(disconnect)
+	s.failWith(api.CodeOutOfBounds, api.Unknown, increment)
+	assert.Equal(s, []string{`{"n":1}`}, s.stored(linearizable, s.key))
 }
 
 func (s *scenario) session() {

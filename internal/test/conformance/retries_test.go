@@ -204,9 +204,13 @@ func (s *scenario) lostTransaction() {
 	s.open(p.urls[0])
 	increment := s.operation("patch", "", addOne)
 	p.writes.next(applied(disconnect))
-	reply := s.do(commitOf(increment, s.operation("put", "other", "v")))
+	s.store(linearizable, s.key+"checked", "v")
+	check := s.operation("check", "checked", "")
+	check.Context = api.Exists
+	reply := s.do(commitOf(increment, s.operation("put", "other", "v"), check))
 	assert.True(s, reply.Replayed)
-	require.Len(s, reply.Objects, 2)
+	require.Len(s, reply.Objects, 3)
+	assert.Empty(s, reply.Objects[2].Context, "a replay does not reveal the revision of a key that only had to exist")
 	assert.Equal(s, s.read(linearizable, s.key).Context, reply.Objects[0].Context)
 
 	p.writes.next(applied(disconnect))

@@ -63,7 +63,7 @@ func write(t *testing.T, prefix, query string, count int, through ...*process) t
 }
 
 // checkAliveCount returns nil if a node sees exactly this many members alive, including itself, and
-// all others dead. Suspect members do not qualify, because they still receive requests.
+// all others dead. Unreachable members do not qualify, because they still receive requests.
 func checkAliveCount(ctx context.Context, n inspect.Node, alive int) error {
 	cluster, err := inspect.Ask(ctx, n, admin.Cluster)
 	if err != nil {

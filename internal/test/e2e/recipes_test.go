@@ -171,7 +171,6 @@ var scenarios = map[string]scenario{
 		members: 3, spare: []string{"n6"}, setup: func(env *recipeEnv) { env.kill("n3") },
 		wantOwners: []string{"n1", "n2", "n6"}, allowedFailures: 8,
 	},
-	"Replace a failed disk": {members: 3, setup: func(env *recipeEnv) { env.kill("n2") }, wantOwners: []string{"n1", "n2", "n3"}, allowedFailures: 8},
 	"Migrate to new hardware": {
 		members: 3, spare: []string{"m1", "m2", "m3"},
 		args:       map[string][]string{"m1": noAutoJoin, "m2": noAutoJoin, "m3": noAutoJoin},

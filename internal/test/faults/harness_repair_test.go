@@ -89,7 +89,7 @@ func (c *cluster) awaitHintsDelivered(limit time.Duration) time.Duration {
 	})
 }
 
-// awaitDead waits until every node in by has declared every node in gone dead. Suspect nodes still
+// awaitDead waits until every node in by has declared every node in gone dead. Unreachable nodes still
 // receive requests.
 func (c *cluster) awaitDead(gone, by []*proc.Process) {
 	c.t.Helper()

@@ -61,7 +61,7 @@ func TestHalfOpenConnections(t *testing.T) {
 	l.mustPass()
 }
 
-// F13: a third of all UDP packets are lost. Gossip also probes over TCP, so no node is marked dead
+// F13: a third of all UDP packets are lost. Gossip also probes over TCP, so no node is marked down
 // for long. Data never travels over UDP.
 func TestUDPLoss(t *testing.T) {
 	t.Parallel()
@@ -79,7 +79,7 @@ func TestUDPLoss(t *testing.T) {
 			c.must(err)
 			for _, m := range all {
 				who := p.Name + " sees " + m.Name + " " + m.Health
-				for _, health := range []string{"suspect", "dead"} {
+				for _, health := range []string{"unreachable", "dead"} {
 					if other := p.Name + " sees " + m.Name + " " + health; other != who {
 						delete(since, other)
 					}
@@ -103,7 +103,7 @@ func TestUDPLoss(t *testing.T) {
 		t.Logf("%d UDP packets were dropped; not alive in %d looks, longest: %v", dropped, looks, worst)
 	}
 	for who, d := range worst {
-		if strings.HasSuffix(who, "dead") && d > 10*time.Second {
+		if d > 10*time.Second {
 			t.Errorf("%s for %v, want at most 10 s", who, d)
 		}
 	}

@@ -54,6 +54,9 @@ func (c *plainClient) do(method, target, body string) ([]byte, error) {
 		return nil, err
 	}
 	request.SetBasicAuth(auth.AdminName, c.proxy.secret.AdminPassword())
+	if target == "/" {
+		request.Header.Set("Accept", "text/html") // for the console
+	}
 	response, err := c.send(request)
 	if err != nil {
 		c.disconnect()

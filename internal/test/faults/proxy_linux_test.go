@@ -69,6 +69,7 @@ func TestProxies(t *testing.T) {
 		{"partition", (*proxiedCluster).testPartition},
 		{"pause", (*proxiedCluster).testPause},
 		{"kill", (*proxiedCluster).testKill},
+		{"survivor", (*proxiedCluster).testSurvivor},
 	} {
 		passed := t.Run(test.name, func(t *testing.T) {
 			c := *shared
@@ -204,7 +205,7 @@ func (c *proxiedCluster) testRules() {
 		p := startProxy(c.t, config, c.backends,
 			"location / {", "location / { limit_except GET { deny all; }",
 			`Connection "";`, "Connection upgrade; proxy_set_header Upgrade $http_upgrade;", // as for WebSockets
-			"default_backend", "http-request deny unless METH_GET\n default_backend")
+			"option forwardfor", "option forwardfor\n http-request deny unless METH_GET")
 		goClient := p.newClient(p.clientConfig(proxiedTimeout))
 		for range 30 {
 			_, err := goClient.Get(c.t.Context(), proxiedBucket, "protected")
@@ -245,6 +246,7 @@ func (c *proxiedCluster) testPartition() {
 	const grace = 2 * time.Second
 	proxies := c.startProxies()
 	applications := c.startApplications(proxies, proxiedTimeout)
+	compose := startProxy(c.t, balancer.Compose, c.backends)
 	c.network.cut(c.nodes[:1], c.nodes[1:])
 	began := time.Now()
 
@@ -272,6 +274,7 @@ func (c *proxiedCluster) testPartition() {
 		a.logFailures("the mark", markedDown[a.proxy])
 		a.checkNoFailures(markedDown[a.proxy].Add(grace))
 	}
+	compose.checkAvoids(c.victim)
 	c.network.heal()
 	c.awaitHealed(proxyPatience)
 	c.ready(c.victim)
@@ -326,7 +329,7 @@ func (c *proxiedCluster) testPause() {
 }
 
 // A killed node refuses connections, so requests avoid it even before it is marked down. It stays
-// down, so this subtest must be the last.
+// down for testSurvivor.
 func (c *proxiedCluster) testKill() {
 	applications := c.startApplications(c.startProxies(), proxiedTimeout)
 	c.kill(c.victim)

@@ -477,10 +477,28 @@ func (s *soak) backUp(ctx context.Context) error {
 		"RONDO_USER=" + s.reader.Name,
 		"RONDO_PASSWORD=" + s.reader.Password,
 	}
+	if err := errors.Join(ageManifests(s.backupDir()), ageManifests(s.scheduledDir())); err != nil {
+		return err
+	}
 	if err := runCLI(ctx, env, "backup", s.backupDir(), "--keep", "1h"); err != nil {
 		return err
 	}
 	return runCLI(ctx, nil, "backup", "verify", s.backupDir())
+}
+
+// ageManifests makes the backups in a location old enough for retention to remove them.
+func ageManifests(location string) error {
+	manifests, err := filepath.Glob(filepath.Join(location, "backups", "2*.json"))
+	if err != nil {
+		return err
+	}
+	for _, path := range manifests {
+		err := os.Chtimes(path, time.Time{}, time.Now().Add(-72*time.Hour))
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // backUpPeriodically takes backups regardless of faults. One may fail only because the cluster is

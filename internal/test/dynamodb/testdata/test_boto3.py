@@ -572,9 +572,9 @@ class Differences(Case):
         self.assertEqual(arn, "arn:aws:dynamodb:local:000000000000:table/" + shared.name)
 
     def test_index_key_length(self):
-        self.put(color="x" * 2020, weight=1)
+        self.put(color="x" * 2048, weight=1)
         with self.fails(message="together"):
-            self.put(color="x" * 2048, weight=1)
+            self.put(color="\0" * 2048, weight=1)  # a zero byte counts twice
 
     def test_parallel_index_scans(self):
         fill(shared, [{"pk": str(n), "sk": 1, "color": str(n), "weight": 0} for n in range(20)])

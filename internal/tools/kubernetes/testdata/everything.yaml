@@ -31,6 +31,7 @@ provision:
 backup:
   enabled: true
   interval: 30m
+  time: "02:10"
   identitySecret: backup-key
   consistent: true
   keep: 48h,30d
