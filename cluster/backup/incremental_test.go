@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/backup/store"
 )
 
 // sectorOf uses few sectors, so that changed keys share them with unchanged ones.
@@ -29,7 +30,7 @@ func (t *table) digests() *Digests {
 }
 
 // writeChanges makes a backup that is incremental if it can be.
-func writeChanges(t *testing.T, keys *table, s *memory, digests *Digests) (*Writer, *Backup) {
+func writeChanges(t *testing.T, keys *table, s store.Store, digests *Digests) (*Writer, *Backup) {
 	t.Helper()
 	l, err := OpenLocation(t.Context(), s, asCluster("c"))
 	require.NoError(t, err)

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -313,6 +314,70 @@ func TestDamageIsFoundAndNotReused(t *testing.T) {
 
 		victim[7] ^= 1
 		assert.Empty(t, scrub(t, s).Backups, "after a good copy was put back")
+	})
+}
+
+// failingReader fails to read the files for which fault returns an error.
+type failingReader struct {
+	store.Store
+	fault func(name string) error
+}
+
+func (s failingReader) Get(ctx context.Context, name string) ([]byte, error) {
+	if err := s.fault(name); err != nil {
+		return nil, err
+	}
+	return s.Store.Get(ctx, name)
+}
+
+func TestBriefReadErrorIsNotDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		writeUnrelated(t, s, 1)
+		recovery := time.Now().Add(time.Second)
+		flaky := failingReader{s, func(name string) error {
+			if dataName.MatchString(name) && time.Now().Before(recovery) {
+				return store.ErrUnreadable
+			}
+			return nil
+		}}
+		assert.Empty(t, scrub(t, flaky).Backups)
+	})
+}
+
+func TestOutageDuringScrubIsNotDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		writeUnrelated(t, s, 1)
+		isDown := false
+		failing := failingReader{s, func(name string) error {
+			isDown = isDown || dataName.MatchString(name)
+			if isDown {
+				return store.ErrUnreadable
+			}
+			return nil
+		}}
+		result, err := withLocation(t, failing, func(l *Location) (ScrubResult, error) { return l.Scrub(t.Context()) })
+		assert.ErrorIs(t, err, store.ErrUnreadable)
+		assert.Empty(t, result.Backups)
+	})
+}
+
+// The store does not say that the error concerns only these files, like S3 when it has lost an object.
+func TestFileThatAlwaysFailsIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		keys := newTable(50, 100)
+		_, first := writeChanges(t, keys, s, keys.digests())
+		failing := failingReader{s, func(name string) error {
+			if first.NeedsFile(name) {
+				return errors.New("500 Internal Server Error")
+			}
+			return nil
+		}}
+		assert.Equal(t, []string{first.Name()}, scrub(t, failing).Backups)
+		_, second := writeChanges(t, keys, failing, keys.digests())
+		assert.Equal(t, keys.values, restore(t, failing, second))
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/pacing"
 )
 
 const (
@@ -25,6 +27,10 @@ const (
 
 	// minScrubBytes is how much each backup verifies at least. That covers a small location every time.
 	minScrubBytes = 8 << 20
+
+	// rereadDelay is how long a file must stay unreadable before it is reported. The report tells an operator
+	// to delete backups, so a brief fault must not cause it.
+	rereadDelay = 5 * time.Second
 )
 
 var errWrongSize = errors.New("its size has changed")
@@ -66,6 +72,7 @@ type ScrubResult struct {
 
 // Scrub checks that the files of all backups exist, and verifies the checksums of a rotating share of them.
 // That needs no private key. It records the damaged and unreadable files, and no later backup reuses them.
+// Claim must have succeeded.
 func (l *Location) Scrub(ctx context.Context) (ScrubResult, error) {
 	var result ScrubResult
 	if err := l.refreshReadable(ctx); err != nil {
@@ -151,9 +158,34 @@ func (l *Location) findDamage(ctx context.Context, files []File, share map[File]
 		}
 	}
 
-	var mu sync.Mutex // guards damaged
+	failed, err := l.verifyFiles(ctx, toRead)
+	if err != nil {
+		return nil, err
+	}
+	var toReread []File
+	for file, fileErr := range failed {
+		if fileErr.IsUnreadable() && !l.findings.Files[file.path()] {
+			toReread = append(toReread, file)
+		} else {
+			damaged = append(damaged, fileErr)
+		}
+	}
+	if len(toReread) == 0 {
+		return damaged, nil
+	}
+	if err := pacing.Sleep(ctx, rereadDelay); err != nil {
+		return nil, err
+	}
+	failed, err = l.verifyFiles(ctx, toReread)
+	return slices.AppendSeq(damaged, maps.Values(failed)), err
+}
+
+// verifyFiles reads files, and returns the errors of those that are damaged or unreadable.
+func (l *Location) verifyFiles(ctx context.Context, files []File) (map[File]*FileError, error) {
+	failed := map[File]*FileError{}
+	var mu sync.Mutex // guards failed
 	pool := budget.NewPool(rangeMemory)
-	err = ForEachParallel(ctx, concurrency, toRead, func(file File) error {
+	err := ForEachParallel(ctx, concurrency, files, func(file File) error {
 		memory := pool.NewReservation(nil)
 		defer memory.Release()
 		if err := memory.Add(ctx, file.Size); err != nil {
@@ -161,14 +193,22 @@ func (l *Location) findDamage(ctx context.Context, files []File, share map[File]
 		}
 		_, err := readVerified(ctx, l.store, file)
 		l.VerifiedBytes.Add(file.Size)
-		fileErr, isDamaged := errors.AsType[*FileError](err)
-		if !isDamaged {
+		if err == nil {
+			return nil
+		}
+		// Stores report a bad file in too many ways to tell it from an outage by the error. Another file
+		// shows which it is. Otherwise one old file could fail all later backups.
+		if _, err := l.store.Get(ctx, ownerPath); err != nil {
 			return err
+		}
+		fileErr, isClassified := errors.AsType[*FileError](err)
+		if !isClassified {
+			fileErr = &FileError{File: file.path(), Err: fmt.Errorf("%w: %w", store.ErrUnreadable, err)}
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		damaged = append(damaged, fileErr)
+		failed[file] = fileErr
 		return nil
 	})
-	return damaged, err
+	return failed, err
 }

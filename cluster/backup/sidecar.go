@@ -61,7 +61,7 @@ func (w *Writer) readSidecarFile(ctx context.Context, file File, decoder *zstd.D
 
 // writeSidecar stores content, and reuses what it can of previous, which may be nil.
 func (w *Writer) writeSidecar(ctx context.Context, previous *Sidecar, content []byte) (*Sidecar, error) {
-	if previous != nil && w.areYounger(previous.files(), maxBaseAge) {
+	if previous != nil && w.hasFiles(previous.files()) && w.areYounger(previous.files(), maxBaseAge) {
 		updated, err := w.tryUpdateSidecar(ctx, previous, content)
 		if updated != nil || err != nil {
 			return updated, err
