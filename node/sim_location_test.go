@@ -273,6 +273,7 @@ func TestLocationSparesRecentAndKeptBackups(t *testing.T) {
 		j.do("drain n1", "wait 120h")
 		j.startAll()
 		j.makeBackup()
+		j.makeBackup()
 		assert.NotContains(t, j.backupIDs(), keptAtOnce, "its date has passed")
 
 		path := "backups/" + keptLater

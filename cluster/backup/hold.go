@@ -97,12 +97,9 @@ func listHolds(ctx context.Context, s store.Store) ([]hold, error) {
 
 func (h hold) isWriter() bool { return h.kind != holdRestore && h.kind != holdKeep }
 
-// expiry returns when a hold ends unless it is renewed, by the store's clock.
+// expiry returns when the hold of a process ends unless it is renewed, by the store's clock.
 func (h hold) expiry() time.Time {
-	switch h.kind {
-	case holdKeep:
-		return h.until
-	case holdRestore:
+	if h.kind == holdRestore {
 		return h.Modified.Add(restoreHoldTimeout)
 	}
 	return h.Modified.Add(holdTimeout)

@@ -125,6 +125,15 @@ func (inv *inventory) lastNumber() int64 {
 	return last
 }
 
+// previousBackupTime returns when the second newest manifest was written, by the store's clock. It returns
+// the zero time if there is none.
+func (inv *inventory) previousBackupTime() time.Time {
+	if len(inv.catalog) < 2 {
+		return time.Time{}
+	}
+	return inv.catalog[len(inv.catalog)-2].modified
+}
+
 // nextFence returns a fence that knows the manifests in the catalog, and the lost ones.
 func (inv *inventory) nextFence() fence {
 	next := fence{number: inv.lastNumber(), known: map[string]bool{}}

@@ -177,8 +177,23 @@ func TestKeptBackupStaysUntilItsDate(t *testing.T) {
 
 		time.Sleep(2 * day)
 		mustWrite(t, newTable(1, 1), s, "1d")
+		assert.Contains(t, s.namesIn(manifestDir), kept.path(), "the clock may be wrong during one backup")
+		assert.Len(t, s.namesIn(holdDir), 1)
+
+		mustWrite(t, newTable(1, 1), s, "1d")
 		assert.NotContains(t, s.namesIn(manifestDir), kept.path())
 		assert.Empty(t, s.namesIn(holdDir))
+	})
+}
+
+func TestKeptBackupCanBeDeletedAfterItsDate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		kept := writeUnrelated(t, s, 1)[0]
+		keepBackup(t, s, kept, kept.Ended.Add(day))
+		time.Sleep(2 * day)
+		_, err := deleteBackup(t, s, kept)
+		assert.NoError(t, err)
 	})
 }
 

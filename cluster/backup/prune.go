@@ -146,9 +146,12 @@ func (l *Location) prepareDeletion(ctx context.Context, entry CatalogEntry) erro
 	if slices.ContainsFunc(holds, l.isLiveWriter) {
 		return fmt.Errorf("%w: another backup or deletion is running, or has died less than %v ago", ErrInUse, holdTimeout)
 	}
-	// Unlike retention, an operator need not wait a day for a restore that has died.
+	// Unlike retention, an operator need not wait a day for a restore that has died, or for more backups after
+	// the date until which this one was kept.
 	err = l.removeHolds(ctx, holds, func(h hold) bool {
-		return h.kind == holdRestore && h.backup.Equal(entry.Ended) && l.now().Sub(h.Modified) > holdTimeout
+		isDeadRestore := h.kind == holdRestore && l.now().Sub(h.Modified) > holdTimeout
+		isPastDate := h.kind == holdKeep && l.now().After(h.until)
+		return h.backup.Equal(entry.Ended) && (isDeadRestore || isPastDate)
 	})
 	if err != nil {
 		return err
@@ -210,7 +213,10 @@ func (l *Location) hasExpired(h hold) bool {
 		return false
 	case h.kind == holdAbandoned, h.kind == holdJob && l.options.IsJob:
 		return true
-	case h.kind != holdKeep && l.lease != nil && h.Modified.After(l.now().Add(restoreHoldTimeout)):
+	case h.kind == holdKeep:
+		// A clock that jumps ahead starts a scheduled backup at once, so an earlier run must confirm the date.
+		return l.now().After(h.until) && l.inventory.previousBackupTime().After(h.until)
+	case l.lease != nil && h.Modified.After(l.now().Add(restoreHoldTimeout)):
 		return true // the store's clock was ahead, and a live process would have renewed it since
 	}
 	return l.now().After(h.expiry())
