@@ -134,14 +134,18 @@ func acquireLease(ctx context.Context, s store.Store, path string) (*Lease, erro
 	l := &Lease{store: s, path: path, cancel: cancel}
 	l.renewer.Go(func() {
 		for pacing.Sleep(ctx, holdRenewal) == nil {
-			// A hold that was removed must not return. Other errors matter only if they last until the
-			// hold expires, and then check reports that.
-			if l.check(ctx) == nil {
-				_ = s.Put(ctx, path, holdContent)
-			}
+			_ = l.renew(ctx) // errors matter only if they last until the hold expires, and then check reports that
 		}
 	})
 	return l, nil
+}
+
+// renew writes the hold again, unless it was removed.
+func (l *Lease) renew(ctx context.Context) error {
+	if err := l.check(ctx); err != nil {
+		return err
+	}
+	return l.store.Put(ctx, l.path, holdContent)
 }
 
 // check fails with errLeaseExpired if another process has removed the hold.

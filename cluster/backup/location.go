@@ -104,9 +104,14 @@ func (l *Location) announce(ctx context.Context) error {
 		return err
 	}
 	l.lease = lease
+	return l.readClock(ctx)
+}
+
+// readClock reads the store's clock from the hold of this operation, which must have just been written.
+func (l *Location) readClock(ctx context.Context) error {
 	holds, err := listHolds(ctx, l.store)
 	for _, h := range holds {
-		if h.Name == lease.path {
+		if l.isOwnHold(h) {
 			l.clockSkew = time.Until(h.Modified)
 		}
 	}

@@ -126,6 +126,36 @@ func TestRetentionSparesRecentBackups(t *testing.T) {
 	})
 }
 
+// skewedStore has a clock that is ahead of this machine's.
+type skewedStore struct {
+	store.Store
+	skew time.Duration
+}
+
+func (s *skewedStore) List(ctx context.Context, dir string) ([]store.File, error) {
+	files, err := s.Store.List(ctx, dir)
+	for i := range files {
+		files[i].Modified = files[i].Modified.Add(s.skew)
+	}
+	return files, err
+}
+
+// This machine's clock is a year behind when a backup begins, and is corrected before it prunes.
+func TestRetentionSparesRecentBackupsWhenClockIsSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		writeUnrelated(t, s, 4)
+		skewed := &skewedStore{Store: s, skew: 365 * day}
+		pruned, err := withLocation(t, skewed, func(l *Location) (PruneResult, error) {
+			require.NoError(t, l.Claim(t.Context()))
+			skewed.skew = 0
+			return l.Prune(t.Context(), keepOneDay)
+		})
+		require.NoError(t, err)
+		assert.Zero(t, pruned.Backups)
+	})
+}
+
 func TestFullLocationCanBeFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemory()

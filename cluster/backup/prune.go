@@ -53,6 +53,12 @@ func (l *Location) Prune(ctx context.Context, rules Retention) (PruneResult, err
 	if rules == nil && !l.hasLeftovers && !slices.ContainsFunc(holds, l.isDeadWriter) {
 		return result, nil
 	}
+	// A clock may have been set since Claim. A full location cannot take the renewal, and is pruned anyway.
+	if l.lease != nil && l.lease.renew(ctx) == nil {
+		if err := l.readClock(ctx); err != nil {
+			return result, err
+		}
+	}
 	obsolete, err := l.selectObsolete(ctx, rules)
 	if err != nil {
 		return result, err
