@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"net/http"
@@ -364,6 +365,37 @@ func TestLocationRefusesClone(t *testing.T) {
 			})
 		})
 	}
+}
+
+// writeBackupWithoutMark adds an empty backup of the cluster, as an earlier version of Rondo would.
+func (j *jobTest) writeBackupWithoutMark() {
+	ctx := j.t.Context()
+	unmarked := &api.Lineage{Cluster: j.s.hosts[0].running().Layout().ClusterIDHash()}
+	options := backup.LocationOptions{Lineage: func(context.Context) (*api.Lineage, error) { return unmarked, nil }}
+	l, err := backup.OpenLocation(ctx, j.location, options)
+	require.NoError(j.t, err)
+	require.NoError(j.t, l.Claim(ctx))
+	w, err := l.NewWriter(ctx, backup.Recipients{})
+	require.NoError(j.t, err)
+	_, err = w.Close(ctx)
+	require.NoError(j.t, err)
+	require.NoError(j.t, l.Close(ctx))
+	j.lose("state/")
+	j.lose("published/")
+}
+
+// The clone rehearses an upgrade, so its original has not marked the location yet.
+func TestUnmarkedLocationRefusesClone(t *testing.T) {
+	withLocation(t, nil, func(t *testing.T, production *jobTest) {
+		production.writeBackupWithoutMark()
+		clone, _ := production.clone(copyFiles)
+		clone.do("start n1", "wait 45s") // a copy does not vote at first
+		clone.wantLockedOut()
+		production.makeBackup()
+
+		clone.run("backups", forcedBackup, api.JobSucceeded)
+		clone.makeBackup()
+	})
 }
 
 func TestLocationSurvivesRestoreDrill(t *testing.T) {

@@ -135,21 +135,26 @@ func decodeState(encoded []byte) (*state, error) {
 	return s, nil
 }
 
-func (s *state) lastNumber() int64 { return (&api.Lineage{Marks: s.Marks}).Newest().Number }
+func (s *state) lastNumber() int64 {
+	return max((&api.Lineage{Marks: s.Marks}).Newest().Number, s.CopiedAfter)
+}
 
 // detectCopy sets CopiedAfter if some of the nodes have been copied since the last mark, and none still
 // has its original data directory. Moving one node to another disk therefore does not count.
+//
+// Before the first mark, any copy counts, because earlier versions of Rondo made backups without marks.
 func (s *state) detectCopy(reported map[ring.NodeID]instance) {
 	hasCopy := false
 	for node, latest := range reported {
 		recorded, isKnown := s.Instances[node]
+		isKnown = isKnown || len(s.Marks) == 0
 		if isKnown && recorded.CopyID == latest.CopyID {
 			return
 		}
 		hasCopy = hasCopy || isKnown
 	}
 	if hasCopy {
-		s.CopiedAfter = s.lastNumber()
+		s.CopiedAfter = max(s.lastNumber(), 1) // 0 would mean that there was no copy
 	}
 }
 

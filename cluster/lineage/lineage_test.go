@@ -29,6 +29,14 @@ func TestClusterIsACopyOnlyIfNoOriginalNodeResponds(t *testing.T) {
 	}
 }
 
+func TestFirstMarkOfACopyFollowsTheCopying(t *testing.T) {
+	var s state
+	s.detectCopy(map[ring.NodeID]instance{"a": {CopyID: 9}})
+	s.addMark("p")
+	assert.Positive(t, s.CopiedAfter)
+	assert.Greater(t, s.Marks[0].Number, s.CopiedAfter)
+}
+
 func TestLineageIsBounded(t *testing.T) {
 	var s state
 	for process := range maxMarks + 2 {
