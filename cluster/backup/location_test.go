@@ -621,6 +621,20 @@ func TestRenewalDuringBackupDoesNotLookLikeRollback(t *testing.T) {
 	})
 }
 
+func TestUnreadableOwnerDoesNotLookLikeLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		b := writeUnrelated(t, s, 1)[0]
+		failing := failingReader{s, func(name string) error {
+			if name == ownerPath {
+				return store.ErrUnreadable
+			}
+			return nil
+		}}
+		assert.False(t, overview(t, failing).Predates("c", b.Mark.Number))
+	})
+}
+
 func TestBackupsThatArePutBackPrecedeLaterOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lost := writeUnrelated(t, newMemory(), 3)

@@ -17,6 +17,8 @@ type Overview struct {
 	owner     *owner // nil unless its record is usable
 	holds     []hold
 	findings  *scrubRecord
+
+	isOwnerUnreadable bool
 }
 
 // ReadOverview lists the manifests and holds of a store, and reads the damage that is known.
@@ -41,7 +43,14 @@ func ReadOverview(ctx context.Context, s store.Store) (*Overview, error) {
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
 		return nil, err
 	}
-	return &Overview{manifests: manifests, lost: lost, owner: recorded, holds: holds, findings: findings}, nil
+	return &Overview{
+		manifests:         manifests,
+		lost:              lost,
+		owner:             recorded,
+		holds:             holds,
+		findings:          findings,
+		isOwnerUnreadable: err != nil,
+	}, nil
 }
 
 // Describe describes a backup for a listing.
@@ -89,5 +98,8 @@ func (o *Overview) NewestLost() string {
 // Predates reports whether the location looks as it did before a cluster claimed it with the mark of this
 // number. It has then been emptied, replaced or rolled back as a whole, which leaves no trace in itself.
 func (o *Overview) Predates(cluster string, mark int64) bool {
-	return o.owner == nil || o.owner.Cluster == cluster && o.owner.Mark.Number < mark
+	if o.owner == nil {
+		return !o.isOwnerUnreadable // a record that cannot be read just now may be intact
+	}
+	return o.owner.Cluster == cluster && o.owner.Mark.Number < mark
 }
