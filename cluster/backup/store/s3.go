@@ -224,7 +224,11 @@ func (s *s3Store) Remove(ctx context.Context, name string) error {
 	err := retry(ctx, func() (bool, error) {
 		return false, s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
 	})
-	return s.wrapError("remove", name, err)
+	err = s.wrapError("remove", name, err)
+	if errors.Is(err, ErrNotFound) {
+		return nil // AWS reports success for a missing object, but Google Cloud Storage and others do not
+	}
+	return err
 }
 
 // retry repeats an operation until it succeeds, fails permanently, or has failed maxAttempts times

@@ -241,6 +241,21 @@ func TestEndpointPathAndChecksum(t *testing.T) {
 	})
 }
 
+// Unlike AWS, Google Cloud Storage responds with 404 to the deletion of a missing object. Every removal
+// of a backup includes such a deletion.
+func TestRemoveMissingObject(t *testing.T) {
+	fakeS3(t)
+	remove := func(code string) error {
+		s := open(t, "http://s3.test", func(*http.Request) (*http.Response, error) {
+			body := bytes.NewBufferString("<Error><Code>" + code + "</Code></Error>")
+			return &http.Response{StatusCode: http.StatusNotFound, Body: io.NopCloser(body)}, nil
+		})
+		return s.Remove(t.Context(), "data/a")
+	}
+	assert.NoError(t, remove("NoSuchKey"))
+	assert.ErrorIs(t, remove("NoSuchBucket"), store.ErrNoBucket)
+}
+
 func TestCABundle(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.StripPrefix("/s3", fakeS3(t)))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
