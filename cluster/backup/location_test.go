@@ -658,3 +658,25 @@ func TestConcurrentBackupsGetDifferentIDs(t *testing.T) {
 		assert.NotEqual(t, other.Name(), b.Name())
 	})
 }
+
+// concealingStore reports missing files as forbidden, as Ceph does if a policy limits listings to a prefix.
+type concealingStore struct{ store.Store }
+
+func (s concealingStore) Get(ctx context.Context, name string) ([]byte, error) {
+	content, err := s.Store.Get(ctx, name)
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, store.ErrUnreadable
+	}
+	return content, err
+}
+
+func TestStoreThatConcealsMissingFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := concealingStore{newMemory()}
+		_, _, err := newTable(3, 100).write(s, "")
+		require.NoError(t, err)
+
+		_, err = OpenLocation(t.Context(), s, asCluster("other"))
+		assert.ErrorIs(t, err, ErrNotOwner)
+	})
+}

@@ -67,10 +67,15 @@ func (b *Backup) BelongsTo(lineage *api.Lineage) bool {
 // readOwner returns the owner of a location, or nil if it has none.
 func readOwner(ctx context.Context, s store.Store) (*owner, error) {
 	// A listing tells a location that is out of reach from one file that cannot be read.
-	if _, err := s.List(ctx, stateDir); err != nil {
+	files, err := s.List(ctx, stateDir)
+	if err != nil {
 		return nil, err
 	}
 	recorded, err := readRecord[owner](ctx, s, ownerPath)
+	isListed := slices.ContainsFunc(files, func(file store.File) bool { return file.Name == ownerPath })
+	if errors.Is(err, store.ErrUnreadable) && !isListed {
+		err = nil // some S3 servers report a missing object as forbidden, if a policy limits listings to a prefix
+	}
 	if err != nil || recorded != nil {
 		return recorded, err
 	}
