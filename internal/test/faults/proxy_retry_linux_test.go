@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -57,13 +58,26 @@ func TestProxyRetries(t *testing.T) {
 	}
 }
 
+// A request that waits for a job keeps its long timeout when nginx moves it away from a dead node.
+func TestProxyWaitsForJobAfterRetry(t *testing.T) {
+	t.Parallel()
+	balancer.Need(t)
+	const ordinaryTimeout = 100 * time.Millisecond
+	nodes := startFakeNodes(t, func(http.ResponseWriter, *http.Request) { time.Sleep(3 * ordinaryTimeout) })
+	nodes.addresses[0] = "127.0.0.1:3" // refuses connections
+	p := startProxy(t, nginxHTTP, nodes, "proxy_read_timeout    75s", "proxy_read_timeout "+ordinaryTimeout.String())
+	plain := p.newPlainClient(proxyPatience)
+	for range nodes.addresses {
+		_, err := plain.do(http.MethodPost, "/v1/backups?wait=1h", "")
+		assert.NoError(t, err)
+	}
+}
+
 // startFailingNodes starts three servers that answer /readyz. They count all other requests, and
 // respond with the status in the path, or else close the connection.
 func startFailingNodes(t *testing.T, attempts *atomic.Int64) backends {
 	t.Helper()
-	clusterSecret, err := secret.Open(filepath.Join(t.TempDir(), "secret"), nil)
-	require.NoError(t, err)
-	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return startFakeNodes(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {
 			return
 		}
@@ -76,7 +90,13 @@ func startFailingNodes(t *testing.T, attempts *atomic.Int64) backends {
 		}
 		w.WriteHeader(status)
 	})
+}
 
+// startFakeNodes starts three HTTPS servers with the certificate of a node.
+func startFakeNodes(t *testing.T, handler http.HandlerFunc) backends {
+	t.Helper()
+	clusterSecret, err := secret.Open(filepath.Join(t.TempDir(), "secret"), nil)
+	require.NoError(t, err)
 	nodes := backends{secret: clusterSecret}
 	for range 3 {
 		server := httptest.NewUnstartedServer(handler)
