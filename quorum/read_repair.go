@@ -29,6 +29,7 @@ type readRepairKey struct {
 	ringVersion uint64
 	need        tally.RequiredQuorums
 	sloppy      bool
+	level       request.Level // see syncsRepairs
 }
 
 // readRepair is one shared, repairing read. It starts after all reads that wait for it, so its
@@ -51,7 +52,7 @@ type readRepair struct {
 // progress and has since arrived. retry is true if the shared read timed out while the caller still
 // has time.
 func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (result ReadResult, retry bool, e *request.Error) {
-	repair, isNew := c.enqueueReadRepair(ctx, &a.target)
+	repair, isNew := c.enqueueReadRepair(ctx, &a.target, a.options.R)
 	a.options.detach()
 	select {
 	case <-repair.done:
@@ -80,8 +81,8 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 
 // enqueueReadRepair returns a repair of the target's key that has not started yet. It creates one
 // if needed.
-func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target) (_ *readRepair, isNew bool) {
-	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy}
+func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target, level request.Level) (_ *readRepair, isNew bool) {
+	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, level: level}
 	c.readRepairs.mu.Lock()
 	defer c.readRepairs.mu.Unlock()
 	previous := c.readRepairs.latest[key]
@@ -89,7 +90,7 @@ func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target) (_ *read
 		return previous, false
 	}
 
-	repair := &readRepair{done: make(chan struct{}), attempt: c.newReadAttempt(t, ReadOptions{FullReceipt: true})}
+	repair := &readRepair{done: make(chan struct{}), attempt: c.newReadAttempt(t, ReadOptions{R: level, FullReceipt: true})}
 	repair.attempt.repairsItself = true
 	if c.readRepairs.latest == nil {
 		c.readRepairs.latest = map[readRepairKey]*readRepair{}

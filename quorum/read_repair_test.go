@@ -52,6 +52,30 @@ func TestReadRepairsAreCoalesced(t *testing.T) {
 	}
 }
 
+// A restore counts a key as written if a read at the level each finds it, so that read must leave the key
+// on the disks of a quorum.
+func TestReadRepairAtLevelEachIsDurable(t *testing.T) {
+	for level, wantSyncs := range map[request.Level]int{request.Quorum: 0, request.EachQuorum: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			defer c.close()
+			key := ring.NewKey("b", "k")
+			owners := c.owners(key)
+			settings := request.DefaultBucket
+			settings.DW = request.None
+			require.NoError(t, owners[0].buckets.Set(t.Context(), "b", settings))
+			held(t, key, owners, "a")
+			countSyncs := func() int { return int(owners[1].store.syncs.Load() + owners[2].store.syncs.Load()) }
+			before := countSyncs()
+
+			got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{R: level})
+			require.NoError(t, err)
+			require.Equal(t, 1, got.Receipt.Repaired)
+			assert.Equal(t, wantSyncs, countSyncs()-before, "r=%v", level)
+		})
+	}
+}
+
 // A write in flight causes a digest mismatch. It has arrived by the time the digests are compared
 // again, so nothing is fetched or repaired.
 func TestWriteInFlightNeedsNoRepair(t *testing.T) {
