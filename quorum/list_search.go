@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -244,6 +245,8 @@ func (s *searchSource) indexedDocuments(read *Read) []map[string]json.RawMessage
 		return fields.ExtractFields(read.Result.Object, index)
 	}
 
+	release := document.Reserve(read.stored.Siblings)
+	defer release()
 	now := version.Nanos(s.c.config.Now())
 	merged, expiry, err := version.JoinDocuments(read.stored, now)
 	if err != nil || version.HasExpired(expiry, now) { // the read has already logged the error

@@ -138,6 +138,8 @@ func hasOnePrimaryRegion(layout *ring.Layout) bool {
 
 // hasManyExpiredContents reports whether a document has reached confirmExpiryAfter or confirmExpiryBytes.
 func hasManyExpiredContents(object vclock.Object) bool {
+	release := document.Reserve(object.Siblings)
+	defer release()
 	doc, err := document.JoinAll(object.Siblings)
 	if err != nil || doc.ExpiredAt() == 0 {
 		return false // the write reports a document that cannot be decoded

@@ -68,6 +68,8 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 		return vclock.Object{}, request.Reject(api.CodeInvalidArgument, `a merge bucket accepts only JSON objects, such as {"a":1}, not values of type %q`, w.Value.ContentType)
 	}
 	old := w.mergedWithBase(stored)
+	release := document.Reserve(old.Siblings, w.Value.Bytes)
+	defer release()
 	if w.Value.RestoresIfMissing() {
 		if w.isEarlierAttempt(old) {
 			return w.repeatAttempt(old), nil

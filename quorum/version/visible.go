@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -12,6 +13,8 @@ import (
 // cannot be decoded, Visible returns it unchanged, together with the error.
 func Visible(object vclock.Object, clock func() time.Time) (vclock.Object, error) {
 	if object.IsDocument() {
+		release := document.Reserve(object.Siblings)
+		defer release()
 		return renderDocument(object, Nanos(clock()))
 	}
 	if object.IsRegister() {

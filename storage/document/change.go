@@ -97,6 +97,8 @@ func PatchJSON(value, patch []byte) ([]byte, error) {
 
 // CheckPatch returns an error if PatchJSON would reject a patch whatever the value is.
 func CheckPatch(patch []byte) error {
+	release := Reserve(nil, patch)
+	defer release()
 	_, err := parsePatch(patch)
 	return err
 }

@@ -62,6 +62,8 @@ func dependsOnUnknownVersions(o vclock.Object, known vclock.Clock) bool {
 // joinHasVisibleChange reports whether the join of some versions shows a change that matches; see
 // field.hasVisibleChange.
 func joinHasVisibleChange(versions []vclock.Sibling, match func(Version) bool) bool {
+	release := Reserve(versions)
+	defer release()
 	d, err := JoinAll(versions)
 	if err != nil {
 		return false // readers report a document that cannot be decoded
@@ -96,6 +98,8 @@ func ExtendsPrunedSum(incoming, stored vclock.Object) bool {
 	if !incoming.IsDocument() || !stored.IsDocument() {
 		return false
 	}
+	release := Reserve(slices.Concat(incoming.Siblings, stored.Siblings))
+	defer release()
 	ours, err := JoinAll(stored.Siblings)
 	if err != nil {
 		return false // readers report a document that cannot be decoded

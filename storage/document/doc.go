@@ -16,5 +16,5 @@
 //
 // Files: document.go (Document, Join, reading), change.go (Put, Patch, Clear), counter.go (additions),
 // expiry.go (contents that have expired), collected.go (interaction with garbage collection), parse.go
-// (JSON input), and encode.go (the binary format).
+// (JSON input), encode.go (the binary format), and memory.go (the limit on decoded documents).
 package document

@@ -83,6 +83,8 @@ func ExtractFields(object vclock.Object, indexes ...string) (documents []map[str
 
 // assignedFields returns the values that are assigned to the paths in an encoded document.
 func assignedFields(encoded []byte, paths []string) (documents []map[string]json.RawMessage) {
+	release := document.Reserve(nil, encoded)
+	defer release()
 	d, err := document.Decode(encoded)
 	if err != nil {
 		return nil
