@@ -179,7 +179,7 @@ func TestLargeNoRemoval(t *testing.T) {
 		prepare, before func(*large) // before the cluster forms, and before the member dies; may be nil
 		reason          string
 	}{
-		"turned off":      {nodes: *largeNodes, prepare: func(c *large) { c.autoRemove = -1 }, reason: "--auto-remove is off"},
+		"turned off":      {nodes: *largeNodes, prepare: func(c *large) { c.autoRemove = -1 }, reason: "--auto-remove (RONDO_AUTO_REMOVE) is off"},
 		"unknown disks":   {nodes: 5, prepare: func(c *large) { c.diskSize = 0 }, reason: "the free disk space of"},
 		"too few members": {nodes: 3, reason: "2 members would stay"},
 		"w=1":             {nodes: 5, before: setBucket(`{"w":1,"dw":1}`), reason: "bucket b acknowledges writes that are on at most one disk"},
