@@ -145,3 +145,42 @@ func TestTxnTokensAreNotInDigests(t *testing.T) {
 		wantOneSector("after the sweep")
 	})
 }
+
+// Clients take these refusals as final, and would conclude that the transaction was never applied.
+func TestTxnIsReplayedWhileWritesAreRefused(t *testing.T) {
+	for name, test := range map[string]struct {
+		refuseWrites func(a *apiTest)
+		refusal      string
+	}{
+		"read-only mode": {
+			refuseWrites: func(a *apiTest) { a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":"maintenance"}`) },
+			refusal:      "409 read_only not_applied",
+		},
+		"full disks": {
+			refuseWrites: func(a *apiTest) { a.do("full n1", "full n2", "full n3") },
+			refusal:      "507 insufficient_storage not_applied",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+				incrementItem := func() apiResponse {
+					body := `{"ClientRequestToken":"item","TransactItems":[{"Update":` + itemIncrement("count") + `}]}`
+					return a.callPath("n2", http.MethodPost, "/", body, "X-Amz-Target", "DynamoDB_20120810.TransactWriteItems")
+				}
+				a.onTableOK("n1", "CreateTable", createTable)
+				require.Equal(t, http.StatusOK, incrementItem().Status)
+				require.Equal(t, http.StatusOK, a.incrementOnce("n1", "b", "old").Status)
+				a.do("wait 1s")
+				test.refuseWrites(a)
+				a.do("wait 2s")
+
+				assert.Equal(t, test.refusal, a.incrementOnce("n2", "b", "new").summary(), "a new transaction")
+				retry := a.incrementOnce("n2", "b", "old")
+				assert.True(t, retry.Replayed, retry.Body)
+				itemRetry := incrementItem()
+				assert.Equal(t, http.StatusOK, itemRetry.Status, itemRetry.Body)
+				a.wantValue("n1", "kv/b/count", `{"n":1}`)
+			})
+		})
+	}
+}

@@ -153,11 +153,18 @@ func readLimitError() *request.Error {
 // checkWritable is the last check before a commit with writes.
 func (t *transaction) checkWritable(revision uint64) *request.Error {
 	// This follows the last lock, so a backup in read-only mode meets all locks of a transaction that commits.
-	if reason := t.m.config.ReadOnlyReason(); reason != "" {
-		return request.Reject(api.CodeReadOnly, "%s", reason)
+	if e := t.m.checkReadOnlyMode(); e != nil {
+		return e
 	}
 	if revision > request.MaxTimestamp {
 		return request.Reject(api.CodeQuorumUnavailable, "this node cannot timestamp the transaction, because its clock is beyond the year 2250: use another node")
+	}
+	return nil
+}
+
+func (m *Manager) checkReadOnlyMode() *request.Error {
+	if reason := m.config.ReadOnlyReason(); reason != "" {
+		return request.Reject(api.CodeReadOnly, "%s", reason)
 	}
 	return nil
 }

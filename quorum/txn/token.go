@@ -97,6 +97,22 @@ func (t *transaction) replay(ctx context.Context, token vclock.Object) (Result, 
 	return Result{Revision: original.revision, Replayed: true}, nil
 }
 
+// replayOrRefuse answers a request that cannot lock its token, because writes are being refused. That can
+// last for longer than the token, so this may be the client's only chance to learn of an earlier commit.
+func (t *transaction) replayOrRefuse(ctx context.Context, refusal *request.Error) (Result, *request.Error) {
+	if !t.hasToken() {
+		return Result{}, refusal
+	}
+	token, e := t.read(ctx, t.keys[t.token])
+	switch {
+	case e != nil:
+		return Result{}, notApplied(e)
+	case isRecorded(token):
+		return t.replay(ctx, token)
+	}
+	return Result{}, refusal
+}
+
 // findTokenWithOtherN returns the token's register if a transaction with another n has recorded it, and
 // otherwise the zero Object. That is a different request, or this one before a bucket was dropped and
 // created again. Most clusters use only one n, and read nothing here.

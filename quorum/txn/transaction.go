@@ -107,10 +107,17 @@ func (t *transaction) hasToken() bool { return t.token >= 0 }
 
 // run performs the transaction. ctx has a deadline.
 func (t *transaction) run(ctx context.Context) (Result, *request.Error) {
-	if t.writes {
-		return t.runWithLocks(ctx)
+	if !t.writes {
+		return t.runReadOnly(ctx)
 	}
-	return t.runReadOnly(ctx)
+	if e := t.m.checkReadOnlyMode(); e != nil {
+		return t.replayOrRefuse(ctx, e)
+	}
+	result, e := t.runWithLocks(ctx)
+	if e != nil && e.Code == api.CodeInsufficientStorage && e.Outcome == api.NotApplied {
+		return t.replayOrRefuse(ctx, e)
+	}
+	return result, e
 }
 
 // attempt runs the three rounds. It fills in lock.Txn.
