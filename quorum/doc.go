@@ -66,6 +66,7 @@
 //	ring_change.go              retries under a newer ring, and the write gate
 //	sample_*.go                 what weaker consistency levels would save and miss
 //	write_distribution.go       sends an object to another region only once
+//	write_memory.go             limits the memory of writes that read large objects
 //	calls.go                    single messages to replicas
 //	receipt.go, errors.go       receipts and error messages
 //	batch*.go                   many keys with one message per node

@@ -8,12 +8,13 @@
 //
 // # Files
 //
-//	manager.go     Manager, and the loop that decides what this node does next
-//	state.go       the agreed state and its transitions
-//	schedule.go    when a backup is due
-//	requests.go    starting, cancelling and reporting jobs
-//	runner.go      runs one job under a lease
-//	work.go        the backup, the restore and the deletion themselves
-//	inspection.go  watches the location for damage and loss, and renews its ownership
-//	location.go    protects against a location that hangs, or that the nodes do not share
+//	manager.go       Manager, and the loop that decides what this node does next
+//	state.go         the agreed state and its transitions
+//	schedule.go      when a backup is due
+//	requests.go      starting, cancelling and reporting jobs
+//	runner.go        runs one job under a lease
+//	work.go          the backup, the restore and the deletion themselves
+//	inspection.go    watches the location for damage and loss, and renews its ownership
+//	access_check.go  checks that this node can read the location, and finds the last backup there
+//	location.go      protects against a location that hangs, or that the nodes do not share
 package jobs

@@ -29,5 +29,5 @@
 //   - history.go: how a proposer learns a result that it has missed
 //   - status.go, status_text.go, bucket_sizes.go, safe_to_stop.go: reports for operators
 //   - methods.go, wire.go: calls between managers, and their messages
-//   - text.go: formatting helpers for messages
+//   - text.go, advice.go: formatting helpers for messages, and the requests that they recommend
 package topology

@@ -14,7 +14,8 @@
 //     records the sums that it has observed. So it resets the counter, and concurrent additions still
 //     count. Once every replica has the removal, PruneRemovedSums drops these records.
 //
-// Files: document.go (Document, Join, reading), change.go (Put, Patch, Clear), counter.go (additions),
-// expiry.go (contents that have expired), collected.go (interaction with garbage collection), parse.go
-// (JSON input), encode.go (the binary format), and memory.go (the limit on decoded documents).
+// Files: document.go (Document, Join, reading), change.go (Put, Patch, Clear), addition.go ($add and
+// its bounds), counter.go (concurrent additions), expiry.go (contents that have expired), collected.go
+// (interaction with garbage collection), parse.go (JSON input), encode.go (the binary format), and
+// memory.go (the limit on decoded documents).
 package document

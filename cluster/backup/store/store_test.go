@@ -92,7 +92,7 @@ func TestStores(t *testing.T) {
 	}
 }
 
-// The temporary file of a killed process is not listed, and is removed after a day.
+// The temporary file of a killed process is not listed, and is removed after an hour.
 func TestStaleTempFile(t *testing.T) {
 	s := Dir(filepath.Join(t.TempDir(), "new"))
 	require.NoError(t, s.Put(t.Context(), "data/a", []byte("a")))

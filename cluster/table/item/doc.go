@@ -13,11 +13,12 @@
 //
 // Files:
 //
-//	value.go   Value and Item: equality, order and size
-//	number.go  canonical numbers and their arithmetic
-//	reader.go  Reader, a JSON tokenizer that does not copy strings
-//	wire.go    the wire form
-//	stored.go  the stored form
-//	key.go     storage keys
-//	error.go   Error
+//	value.go     Value and Item: equality, order and size
+//	number.go    canonical numbers and their arithmetic
+//	reader.go    Reader, a JSON tokenizer that does not copy strings
+//	wire.go      the wire form
+//	stored.go    the stored form
+//	key.go       storage keys
+//	error.go     Error
+//	messages.go  the messages that must be exactly DynamoDB's
 package item

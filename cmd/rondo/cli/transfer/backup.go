@@ -66,7 +66,7 @@ skipped with a warning. A manifest that cannot be read, for example because of
 its permissions, stops the command.
 
 A location belongs to the cluster that backs up there. Any other cluster, even a
-clone or a rebuilt one, is refused unless it takes the location over with
+clone or a recreated one, is refused unless it takes the location over with
 --force. The backups of other clusters are never pruned.
 
 Each run verifies a share of the older files, warns about damage, and replaces
