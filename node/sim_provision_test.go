@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -193,6 +194,26 @@ func TestProvisioningDuringAnOutage(t *testing.T) {
 
 		a.do("start n4 n5", "wait 15s")
 		a.ok("n1", http.MethodPut, "kv/orders/k", "1", "If-None-Match", "*")
+		a.wantNoProvisioningWarning()
+	})
+}
+
+// Only the two members that are down have the bucket's key, so no live node can tell that it exists.
+func TestProvisioningSparesBucketOfAbsentOwners(t *testing.T) {
+	withAPI(t, []string{"set hints=off exchange=off", "cluster 5"}, func(t *testing.T, a *apiTest) {
+		key := a.keyOf("carts", "n1")
+		others := a.owners("carts", key)[1:]
+		a.do("drain n1")
+		a.ok(others[0], http.MethodPut, "kv/carts/"+key+"?context=none", "1")
+		a.ok(others[0], http.MethodPut, "kv/carts/"+key+"?context=none", "2")
+
+		a.provision(a.s.hosts[0], "buckets: {carts: {resolve: lww}}")
+		a.do("drain "+others[0], "drain "+others[1], "start n1", "wait 30s")
+		a.wantPage("n1", "/v1/cluster/health", "bucket carts is not provisioned")
+
+		a.do("start "+others[0], "start "+others[1], "wait 15s")
+		object := decodeResponse[api.Object](t, a.ok("n1", http.MethodGet, "kv/carts/"+key, ""))
+		assert.Len(t, object.Values, 2, "siblings")
 		a.wantNoProvisioningWarning()
 	})
 }

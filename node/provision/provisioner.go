@@ -42,7 +42,6 @@ type Membership interface {
 type Agreement interface {
 	ChangeParts(ctx context.Context, change func(current *ring.Layout) (map[ring.Part][]byte, error)) error
 	AwaitLayoutPropagation(ctx context.Context) (unreachable []string)
-	AnyNodeEverStoredBucket(ctx context.Context, id string) (held bool, unreachable []string)
 }
 
 // Config configures a Provisioner. All fields are required.
@@ -249,18 +248,21 @@ func (p *Provisioner) createBucket(ctx context.Context, name string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	id, _ := p.config.Buckets.Resolve(name)
-	if held, _ := p.config.Agreement.AnyNodeEverStoredBucket(ctx, id); held {
+	held, err := p.config.Buckets.HasHeldKeys(ctx, name)
+	if held {
 		return errNothingToDo // a write has created it, and resolve=lww would discard its siblings
 	}
 	settings := p.config.Spec.buckets[name]
 	if settings == nil {
 		return errInvalidEntry
 	}
+	if err != nil {
+		return err
+	}
 
 	// The check sees the layout on which the proposal is based, or a newer one, in which case the
 	// proposal loses.
-	err := p.config.Buckets.Update(ctx, name, func(request.Bucket) (request.Bucket, error) {
+	err = p.config.Buckets.Update(ctx, name, func(request.Bucket) (request.Bucket, error) {
 		return *settings, p.checkUncreated(name)
 	})
 	if err != nil {

@@ -310,6 +310,24 @@ func (r *Registry) planCreation(ctx context.Context, name string, old, wanted En
 	return wanted, nil
 }
 
+// HasHeldKeys reports whether any node holds or has held a key of a bucket. It fails if the members
+// that are down or recovering could be hiding a write at quorum.
+func (r *Registry) HasHeldKeys(ctx context.Context, name string) (bool, error) {
+	layout := r.config.Membership.Layout()
+	if layout == nil {
+		return false, request.NotReadyError(r.config.Membership)
+	}
+	id, settings := r.Resolve(name)
+	held, unreachable := r.config.Agreement.AnyNodeEverStoredBucket(ctx, id)
+	if held {
+		return true, nil
+	}
+	if e := checkEnoughOwnersResponded(layout, settings.N, unreachable, "cannot tell whether the bucket has keys"); e != nil {
+		return false, e
+	}
+	return false, nil
+}
+
 // checkEnoughOwnersResponded fails if the named members include a majority of the owners of any
 // partition in a primary region. Otherwise every quorum, also a local one, includes a node that has
 // responded. consequence is part of the error message.
