@@ -53,6 +53,19 @@ func allShow(t *testing.T, c *cluster, key ring.Key, want ...string) {
 	}
 }
 
+// A merge bucket refuses bounds and cannot change its type, so the advice must name both types.
+func TestPatchOfPlainBucketAdvisesBothTypes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newClusterWith(t, 3, "b", request.DefaultBucket)
+		decrement := patch(`{"left":{"$add":-1,"$min":0}}`)
+
+		_, err := c.nodes[c.ids[0]].coordinator.Put(t.Context(), key, decrement, WriteOptions{})
+
+		assert.ErrorContains(t, err, `{"resolve":"merge"}`)
+		assert.ErrorContains(t, err, `{"consistency":"linearizable"}`)
+	})
+}
+
 // Clients increment one counter through all nodes concurrently, while one node is partitioned and
 // rejoins.
 func TestAdditionsAreExact(t *testing.T) {
