@@ -257,7 +257,7 @@ func (r *Restore) worstFailure(ctx context.Context) error {
 		return r.damagedFilesError(ctx)
 	case len(r.skippedBuckets) > 0:
 		err := fmt.Errorf("%s could not be restored", humanize.Plural(len(r.skippedBuckets), "bucket"))
-		return withAdvice(err, fmt.Sprintf("restore under a new name with %s and %s, or accept the current settings with %s", terms.Bucket, terms.As, terms.KeepSettings))
+		return withAdvice(err, fmt.Sprintf("if a client's write has recreated a dropped bucket, stop its clients, export the keys that you need, drop it, and restore again; otherwise restore under a new name with %s and %s, or accept the current settings with %s", terms.Bucket, terms.As, terms.KeepSettings))
 	case keysErr != nil:
 		return keysErr
 	case len(r.failedUsers) > 0:

@@ -66,6 +66,25 @@ func TestBackupOfDroppedBuckets(t *testing.T) {
 	run(shell.ExitFailure, "was dropped or created", "backup", place, "--node", recreateAt("/v1/kv/b"))
 }
 
+// Neither another name nor the default settings give an application its linearizable bucket back.
+func TestRestoreOfBucketThatAWriteHasRecreated(t *testing.T) {
+	t.Parallel()
+	c, run := realCluster(t)
+	put, want := keysOf(t, c)
+	place := t.TempDir()
+	run(shell.ExitOK, "", "buckets", "set", "stock", "--consistency", "linearizable")
+	put("stock", "tea", "1", client.Options{})
+	run(shell.ExitOK, "backed up 1 key", "backup", place)
+	require.NoError(t, admin.DropBucket(t.Context(), c, "stock"))
+	put("stock", "milk", "2", client.Options{})
+
+	run(shell.ExitFailure, "drop it, and restore again", "restore", place)
+
+	require.NoError(t, admin.DropBucket(t.Context(), c, "stock"))
+	run(shell.ExitOK, "restored 1 key", "restore", place)
+	want("stock", "tea", "1")
+}
+
 func TestBackupOfExcludedBucket(t *testing.T) {
 	t.Parallel()
 	c, run := realCluster(t)
