@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -300,6 +301,18 @@ func TestLostMajorityStopsBeforeItIsFenced(t *testing.T) {
 		}
 		a.do("heal", "wait 15s")
 		a.wantFenced("n2", "n3")
+	})
+}
+
+// Nobody else would complete the rebuild, and it would begin whenever that node came back.
+func TestAcknowledgedRebuildOutlivesItsProposer(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.loseVolumes("n2 n3")
+		a.s.delayPeers("n2", 20*time.Millisecond)
+		a.wantRingResponse("n2", rebuildRequest, http.StatusAccepted)
+		a.do("abandon n2", "wait 15s")
+		assert.Contains(t, a.healthMessage("n1"), "the rebuild is stalled: bring n2 back")
 	})
 }
 

@@ -274,5 +274,8 @@ func (m *Manager) startRebuild(ctx context.Context, c api.RingChange) (*api.Ring
 	if !chosen.IsRebuild() || !isSameChange(chosen, next) {
 		return nil, 0, newError(Conflict, "another change was agreed on first, %s: see GET /v1/cluster/health, and repeat the request if it is still needed", describeLayout(chosen))
 	}
+
+	// Only this node knows the outcome so far, and no other one would complete the rebuild if it failed.
+	m.AwaitLayoutPropagation(ctx)
 	return p, chosen.Version(), nil
 }
