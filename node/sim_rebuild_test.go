@@ -316,6 +316,26 @@ func TestAcknowledgedRebuildOutlivesItsProposer(t *testing.T) {
 	})
 }
 
+// The members that respond are a majority, so a rebuild is refused, but one of them cannot vote.
+func TestAdviceForLostAndRestoredVolume(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"cluster 3", "snapshot n2", "puts n1 k 20 v w=all"}, func(t *testing.T, a *apiTest) {
+		a.do("restore n2", "wipe n3", "start n2 n3", "wait 25s")
+		a.http.CloseIdleConnections()
+		const replace = `{"replace":[{"old":"n3","new":"n3"}],"accept_loss":true}`
+		advice := a.wantRingResponse("n1", replace, http.StatusServiceUnavailable)
+		assert.Contains(t, advice, `POST /v1/node?node=NAME {"accept_loss":"ID"}`)
+
+		for _, loss := range decodeResponse[api.Node](t, a.ok("n1", http.MethodGet, "node?node=n2", "")).Losses {
+			a.ok("n1", http.MethodPost, "node?node=n2", fmt.Sprintf(`{"accept_loss":%q}`, loss))
+		}
+		a.do("wait 1m")
+		a.wantRingResponse("n1", replace, http.StatusAccepted)
+		a.awaitRebuilt()
+		a.want("gets n3 k 20 r=all", "20 times v")
+	})
+}
+
 // The survivors have locks of a transaction, and no replica of the slot that decides it.
 func TestRebuildReleasesLocksOfLostTransactions(t *testing.T) {
 	race.SkipSlow(t)

@@ -135,8 +135,11 @@ func (v *view) explainNoMajority(l *ring.Layout) string {
 			dead = append(dead, m.Name)
 		}
 	}
-	if 2*len(dead) < len(l.Voters()) {
+	if len(dead) == 0 {
 		return "too few of the live ones can vote now: see their logs"
+	}
+	if 2*len(dead) < len(l.Voters()) {
+		return `too few of the live ones can vote now: one that has lost data waits for the dead members, so bring those back; if they are permanently lost, find the live member with "losses" in GET /v1/node?node=NAME, accept them with POST /v1/node?node=NAME {"accept_loss":"ID"} (rondo accept-loss), and try again in a minute`
 	}
 	slices.Sort(dead)
 	return namesWithIsOrAre(dead) + " dead: " + v.majorityAdvice(l)
