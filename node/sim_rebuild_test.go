@@ -336,6 +336,17 @@ func TestAdviceForLostAndRestoredVolume(t *testing.T) {
 	})
 }
 
+// A forced failover would fence the new nodes.
+func TestAdviceWhileRegionIsRebuilt(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
+		a.loseVolumes("n4 n5 n6")
+		a.wantRingResponse("n1", rebuildRequest, http.StatusAccepted)
+		a.do("abandon n6", "wait 15s")
+		assert.Contains(t, a.healthMessage("n1"), "the rebuild is stalled: bring n6 back")
+	})
+}
+
 // The survivors have locks of a transaction, and no replica of the slot that decides it.
 func TestRebuildReleasesLocksOfLostTransactions(t *testing.T) {
 	race.SkipSlow(t)

@@ -327,8 +327,14 @@ func affectedRequestKinds(reads, writes bool) string {
 // regions.
 func (e *evaluation) describeRemedy(down []string) string {
 	others := len(e.UnavailableForReads) + len(e.FullDisks) // up, but not counting for a quorum
+
+	// A region stays unreachable while a rebuild replaces its members, and needs no failover then.
+	isDroppingMembers := len(e.awaited) < len(e.Down)
+	isAboutMajority := e.majorityMessage != "" && (isDroppingMembers || !e.regions.isAnyPrimaryUnreachable())
 	switch {
-	case e.majorityMessage != "" && !e.regions.isAnyPrimaryUnreachable():
+	case isAboutMajority && len(e.FullDisks) > 0: // a full disk can block a rebuild
+		return "first enlarge each full volume, or delete other files on it; " + e.majorityMessage
+	case isAboutMajority:
 		return e.majorityMessage
 	case e.regions.isAnyPrimaryUnreachable() && e.regions.failoverCandidate() == "":
 		return cmp.Or(e.majorityMessage, "reconnect the region, and bring the other nodes back")

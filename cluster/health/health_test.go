@@ -104,6 +104,14 @@ func TestHealthCountsFullDisks(t *testing.T) {
 	}
 }
 
+// The rebuild may wait for that disk forever.
+func TestAdviceForRebuildWithFullDisk(t *testing.T) {
+	cluster, ring := clusterOf("add")
+	cluster.MajorityMessage = "wait for the rebuild"
+	nodes := []api.NodeHistory{{Node: "n1", ID: "id-n1", Now: &api.HistoryPoint{FullDisks: 1}}}
+	assert.Contains(t, Evaluate(cluster, ring, nodes).Message, "first enlarge each full volume, or delete other files on it; wait for the rebuild")
+}
+
 // A node is slow only relative to the others.
 func TestSlowNodes(t *testing.T) {
 	for _, test := range []struct {
