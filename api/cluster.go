@@ -16,6 +16,9 @@ type Cluster struct {
 	// Fenced means that a rebuild or a forced failover has excluded the responding node. It serves
 	// neither reads nor writes, and the other fields describe the cluster before that.
 	Fenced bool `json:"fenced,omitempty"`
+	// MayBeFenced means that the responding node serves neither reads nor writes until other nodes have
+	// told it whether it is fenced.
+	MayBeFenced bool `json:"may_be_fenced,omitempty"`
 	// MajorityMessage says that the ring has lost its majority and what to do, or that it is being
 	// rebuilt.
 	MajorityMessage string `json:"majority_message,omitempty"`

@@ -43,6 +43,9 @@ func (m *Membership) AwaitEpochCheck(ctx context.Context) bool {
 	return m.epoch.await(ctx)
 }
 
+// IsCheckingEpoch reports whether AwaitEpochCheck would wait. It never blocks.
+func (m *Membership) IsCheckingEpoch() bool { return m.epoch.isCheckingEpoch() }
+
 func (c *epochCheck) await(ctx context.Context) bool {
 	if !c.isCheckingEpoch() {
 		return true

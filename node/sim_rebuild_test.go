@@ -299,6 +299,9 @@ func TestLostMajorityStopsBeforeItIsFenced(t *testing.T) {
 		for range 5 {
 			assert.Equal(t, "503 not_ready not_applied", a.call("n2", http.MethodPut, "kv/b/k", "1").summary())
 		}
+		a.do("wait 10s")
+		assert.Regexp(t, "^Unavailable: this node serves neither reads nor writes", a.healthMessage("n2"))
+
 		a.do("heal", "wait 15s")
 		a.wantFenced("n2", "n3")
 	})

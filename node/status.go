@@ -170,6 +170,7 @@ func (in *instance) Cluster() api.Cluster {
 		out.Ring = layout.Version()
 	}
 	out.Fenced = in.members.Fenced()
+	out.MayBeFenced = in.members.IsCheckingEpoch()
 	out.MajorityMessage = in.topology.MajorityMessage()
 	out.Conflict = in.ringConflict()
 	out.AutoRemoval = in.topology.AutoRemoval()

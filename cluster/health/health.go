@@ -60,6 +60,11 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 		e.Message = "Unavailable: another ring with the same cluster name supersedes this one."
 		return e.ClusterHealth
 	}
+	if cluster.MayBeFenced {
+		e.Status = Unavailable
+		e.Message = mayBeFencedMessage
+		return e.ClusterHealth
+	}
 
 	e.hasConflict = cluster.Conflict != nil
 	e.majorityMessage = cluster.MajorityMessage

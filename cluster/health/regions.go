@@ -15,6 +15,8 @@ const highLagS = 60
 
 const fencedMessage = "Unavailable: this node is fenced: a rebuild or a forced failover has left it out of the cluster, and it serves neither reads nor writes; use another node, and see GET /readyz on this one for what to do with it."
 
+const mayBeFencedMessage = "Unavailable: this node serves neither reads nor writes until other nodes have told it whether a rebuild or a forced failover has left it out of the cluster; use another node, and if this lasts, check that this one can reach their peer ports."
+
 // regions holds the regions of a cluster, and the region of each member.
 type regions struct {
 	all      []api.Region
