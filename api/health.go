@@ -40,6 +40,7 @@ const (
 	WarningAutoRemoval      = "auto_removal"      // see Cluster.AutoRemoval
 	WarningBackup           = "backup"            // backups are failing, suspended, damaged or lost
 	WarningBackupLocation   = "backup_location"   // a node cannot read the location, or misses a backup there
+	WarningDiskError        = "disk_error"        // a node's disk fails reads
 	WarningPeerPortBlocked  = "peer_port_blocked" // a node is alive in gossip, but accepts no connections
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user
 	WarningRingConflict     = "ring_conflict"     // see Cluster.Conflict

@@ -186,6 +186,20 @@ func TestAdviceForNodeDownAndFullDisk(t *testing.T) {
 	})
 }
 
+// The nodes are up and have lost nothing, so nothing else in the health report explains the failures.
+func TestUnreadableDisksAreAWarning(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "puts n1 k 4 v w=all"}, func(t *testing.T, a *apiTest) {
+		a.do("drain n2 n3", "start n2 n3", "wait 3s") // moves the keys into tables
+		a.do("unreadable n2 n3 for 10s")
+		a.want("gets n1 k 4", "4 times 503 quorum_unavailable")
+		a.do("wait 2s")
+		a.wantOnlyWarning(api.WarningDiskError, "On n2 and n3: the disk fails reads", "n2", "n3")
+
+		a.do("wait 30s")
+		a.wantHealthyWithoutWarnings()
+	})
+}
+
 func TestUnknownSettingsAreWarnings(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(_ *testing.T, a *apiTest) {
 		a.s.configureNode = func(c *Config) { c.UnknownVariables = []string{"RONDO_JION (did you mean RONDO_JOIN?)"} }

@@ -20,6 +20,12 @@ func (in *instance) ownWarnings() []api.Warning {
 	if problem := in.jobs.AccessProblem(); problem != "" {
 		warnings = append(warnings, api.Warning{Code: api.WarningBackupLocation, Message: problem})
 	}
+	if in.store.HasFailingRead() {
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningDiskError,
+			Message: "the disk fails reads, so quorum requests for the affected keys need enough other replicas; check the disk or volume.",
+		})
+	}
 	for _, variable := range in.config.UnknownVariables {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningUnknownSetting,
@@ -73,6 +79,7 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningAutoRemoval:      0,
 		api.WarningBackup:           0,
 		api.WarningBackupLocation:   0,
+		api.WarningDiskError:        0,
 		api.WarningPeerPortBlocked:  0,
 		api.WarningProvisioning:     0,
 		api.WarningRingConflict:     0,

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/bits"
 	"sync"
+	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
@@ -75,6 +76,7 @@ type Store struct {
 
 	setPartitionsMu sync.Mutex     // serializes SetPartitions
 	monitors        sync.WaitGroup // goroutines that run until Close
+	hasFailingRead  atomic.Bool    // see HasFailingRead
 
 	// reclaimer tracks DiskSpace.runReclaimLoop. It is not among the monitors because it may block in
 	// goleveldb until the database is closed.

@@ -28,6 +28,10 @@ const (
 	maxQuarantineDelay     = time.Hour
 )
 
+// HasFailingRead reports whether a read has failed with an I/O error, and no retry has succeeded yet. It
+// never blocks.
+func (s *Store) HasFailingRead() bool { return s.hasFailingRead.Load() }
+
 // retryFailedReads retries each read that fails with an I/O error, until the store is closed.
 func (s *Store) retryFailedReads() {
 	for {
@@ -36,7 +40,9 @@ func (s *Store) retryFailedReads() {
 			return
 		case failed := <-s.db.disk.Unreadable:
 			s.log.Error("disk read failed", "error", failed)
+			s.hasFailingRead.Store(true)
 			s.retryFailedRead(failed)
+			s.hasFailingRead.Store(false)
 		}
 	}
 }
