@@ -52,6 +52,11 @@ func Load(file, adminPasswordFile string) (Spec, error) {
 		if err := p.parseFile(); err != nil {
 			return Spec{}, fmt.Errorf("--provision-file (RONDO_PROVISION_FILE): %w", err)
 		}
+		for _, name := range p.misplacedBuckets {
+			if _, declared := spec.buckets[name]; !declared {
+				spec.buckets[name] = nil // or the first write would create it with the default settings
+			}
+		}
 	}
 	return spec, nil
 }
@@ -80,7 +85,8 @@ type parser struct {
 	spec      *Spec
 	seenUsers map[string]bool // including those that are skipped
 
-	lastBucket string // the name of the preceding bucket, or ""
+	lastBucket       string   // the name of the preceding bucket, or ""
+	misplacedBuckets []string // see findBuckets
 }
 
 func (p *parser) errorAt(node *yaml.Node, format string, args ...any) error {
@@ -125,9 +131,28 @@ func (p *parser) forEachEntry(section *yaml.Node, parse func(name, definition *y
 	return p.forEachPair(section, func(name, definition *yaml.Node) error {
 		if err := parse(name, definition); err != nil {
 			p.spec.invalid = append(p.spec.invalid, err)
+			p.misplacedBuckets = append(p.misplacedBuckets, findBuckets(name, definition)...)
 		}
 		return nil
 	})
+}
+
+// findBuckets names whatever looks like a bucket in an invalid entry, because it has only bucket settings.
+// That is a bucket that was indented too far, or appended to the users.
+func findBuckets(name, definition *yaml.Node) (names []string) {
+	if definition.Kind != yaml.MappingNode || len(definition.Content) == 0 {
+		return nil
+	}
+	hasOnlySettings := true
+	for i := 0; i < len(definition.Content); i += 2 {
+		key := definition.Content[i]
+		hasOnlySettings = hasOnlySettings && isBucketSetting(key.Value)
+		names = append(names, findBuckets(key, definition.Content[i+1])...)
+	}
+	if hasOnlySettings && checkBucketName(name.Value) == nil {
+		names = append(names, name.Value)
+	}
+	return names
 }
 
 // forEachPair calls visit for each field of a mapping, which may be null.
@@ -169,8 +194,23 @@ func isStraySetting(name, definition *yaml.Node) bool {
 	if definition.Kind == yaml.MappingNode || definition.Tag == "!!null" {
 		return false
 	}
-	_, err := call.DecodeMergePatch[api.Bucket](fmt.Appendf(nil, "{%q:null}", name.Value), "")
+	return isBucketSetting(name.Value)
+}
+
+func isBucketSetting(field string) bool {
+	_, err := call.DecodeMergePatch[api.Bucket](fmt.Appendf(nil, "{%q:null}", field), "")
 	return err == nil
+}
+
+// checkBucketName returns an error if a bucket with this name cannot be provisioned.
+func checkBucketName(name string) error {
+	if err := call.CheckBucketName(name); err != nil {
+		return errors.New(problem.Detail(err))
+	}
+	if strings.HasSuffix(name, api.RecoveredSuffix) {
+		return errors.New("a bucket of recovered writes cannot be provisioned: use another name")
+	}
+	return nil
 }
 
 func (p *parser) parseBucket(name, definition *yaml.Node) error {
@@ -179,11 +219,8 @@ func (p *parser) parseBucket(name, definition *yaml.Node) error {
 		return p.errorAt(name, "bucket %s: indent %s further than the name of the bucket", p.lastBucket, name.Value)
 	}
 	p.lastBucket = ""
-	if err := call.CheckBucketName(name.Value); err != nil {
-		return p.errorAt(name, "%s", problem.Detail(err))
-	}
-	if strings.HasSuffix(name.Value, api.RecoveredSuffix) {
-		return p.errorAt(name, "a bucket of recovered writes cannot be provisioned: use another name")
+	if err := checkBucketName(name.Value); err != nil {
+		return p.errorAt(name, "%v", err)
 	}
 	p.lastBucket = name.Value
 	_, exists := p.spec.buckets[name.Value]

@@ -81,6 +81,31 @@ func TestInvalidEntriesAreSkipped(t *testing.T) {
 	}
 }
 
+// The provisioner refuses the keys of a bucket that is in the Spec without settings.
+func TestMisplacedBucketsAreProtected(t *testing.T) {
+	for _, test := range []struct {
+		text string
+		want []string
+	}{
+		{"users:\n a: {consistency: linearizable}", []string{"a"}},
+		{"users:\n buckets:\n  a: {n: 1}\n  b: {ttl: 1h}", []string{"a", "b"}},
+		{"buckets:\n a:\n  ttl: 1h\n  b: {resolve: lww}", []string{"a", "b"}},
+		{"buckets:\n a: {tll: 1h}\n---\nusers:\n b: {password_file: strong, ttl: 1h}\n c: {}", []string{"a"}},
+		{"users:\n a: {n: 1}\nbuckets:\n a: {n: 2}", nil},
+		{"users:\n a: &x {b: *x}", nil},
+	} {
+		spec, err := load(t, test.text)
+		require.NoError(t, err)
+		var protected []string
+		for name, settings := range spec.buckets {
+			if settings == nil {
+				protected = append(protected, name)
+			}
+		}
+		assert.ElementsMatch(t, test.want, protected, test.text)
+	}
+}
+
 func TestBucketCanBeExcludedFromBackups(t *testing.T) {
 	spec, err := load(t, "buckets:\n cache: {backup: false}")
 	require.NoError(t, err)
