@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -70,6 +71,7 @@ func TestEveryRouteHonorsDeadline(t *testing.T) {
 		c.refused(withQuery(r, "deadline=0001-01-01T00:00:00Z"), "use a time")
 
 		body := c.want(504, withQuery(r, "deadline=2020-01-31T00:00:00Z")).Body
+		assert.Contains(c.t, string(body), `"code":"deadline_passed"`)
 		if r.Method != http.MethodGet && !bytes.Contains(body, []byte(`"outcome":"not_applied"`)) {
 			c.t.Errorf("got %s, want the outcome not_applied", body)
 		}

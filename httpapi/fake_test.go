@@ -227,6 +227,7 @@ func (f *replica) Put(ctx context.Context, key ring.Key, v request.Value, o quor
 		f.time = max(f.time, uint64(time.Now().UnixNano()))
 		s.Expiry = f.time + uint64(ttl)
 	}
+	s.Expiry = cmp.Or(v.Expiry, s.Expiry)
 	s.Time = f.time
 	if !v.Delete {
 		s.ContentType, s.Value = strings.Clone(v.ContentType), bytes.Clone(v.Bytes)

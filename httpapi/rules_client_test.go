@@ -239,6 +239,7 @@ var codeStatus = map[string]int{
 	"ring_unavailable": 503, "node_unreachable": 503, "overloaded": 503, "not_ready": 503, "quorum_timeout": 504,
 	"insufficient_storage": 507, "internal": 500, "precondition_failed": 412,
 	"out_of_bounds": 409, "outcome_expired": 409, "read_only": 409, "has_siblings": 409, "contention": 503,
+	"deadline_passed": 504, "idempotency_key_ahead": 400,
 }
 
 func (c *client) checkProblem(what, method string, resp *http.Response, body []byte) {

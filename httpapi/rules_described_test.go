@@ -51,6 +51,7 @@ func TestDescribedRequests(t *testing.T) {
 		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "all": "true",
 		"reverse": "false", "Idempotency-Key": requestID(time.Now()),
 		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z", "sectors": "0,65535",
+		"expires": "2200-01-31T00:00:00Z",
 	}
 	sent := 0
 	for _, path := range slices.Sorted(maps.Keys(v.doc.Paths.Map())) {

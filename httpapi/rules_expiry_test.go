@@ -64,6 +64,16 @@ func testExpiry(c *client) {
 			c.wantTTL(a, want, "PUT "+query)
 		}
 	}
+	const exact = "2200-01-31T00:00:00.123456789Z"
+	c.want(200, put(path+"?expires="+exact, "1"))
+	assert.Equal(c.t, exact, c.expires(c.want(200, get(path+"?r=all"))).Format(time.RFC3339Nano))
+	c.refused(put(path+"?ttl=0&expires="+exact, "1"), "only one")
+	c.refused(put(path+"?expires=1970-01-01T00:00:00Z", "1"), "between the years")
+	c.refused(put(path+"?expires=9999-01-01T00:00:00Z", "1"), "between the years")
+	c.refused(patch(path+"?expires="+exact, "{}"), "expires")
+	c.want(200, put(path+"?expires=2020-01-31T00:00:00Z", "1"))
+	c.want(404, get(path+"?r=all"))
+
 	// The responses agree to the nanosecond, and so does a listing with values.
 	wrote, read := c.expires(c.want(200, put(path+"?ttl=2h", "1"))),
 		c.expires(c.want(200, get(path+"?r=all")))

@@ -225,9 +225,10 @@ func testRepeatedRequests(c *client) {
 		{"/" + id, "UUID"},
 		{strings.Replace(id, "-7000-", "-4000-", 1), "UUID"},
 		{id + "0", "UUID"},
-		{requestID(time.Now().Add(2 * time.Minute)), "check the clock"},
 	} {
 		c.refused(put(path, "1", "Idempotency-Key", one.id), one.says)
 	}
 	c.refused(put(path, "1", "Idempotency-Key", id, "Idempotency-Key", id), "send one")
+	ahead := c.want(400, put(path, "1", "Idempotency-Key", requestID(time.Now().Add(2*time.Minute))))
+	assert.Contains(c.t, string(ahead.Body), `"code":"idempotency_key_ahead"`)
 }

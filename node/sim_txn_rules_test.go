@@ -592,7 +592,7 @@ func TestTxnRefusals(t *testing.T) {
 		late := r.increment("x", "y")
 		late.StartBy = time.Now().Add(time.Second)
 		r.coordinator.before("commit", func() { time.Sleep(2 * time.Second) })
-		refuse(late, api.CodeQuorumTimeout)
+		refuse(late, api.CodeDeadlinePassed)
 
 		r.coordinator.before("lock", func() { r.readOnly.Store(true) })
 		refuse(r.increment("x", "y"), api.CodeReadOnly)

@@ -76,7 +76,7 @@ func TestPutDeadline(t *testing.T) {
 		}
 		for _, node := range c.nodes {
 			_, err := node.coordinator.Put(t.Context(), key, text("late"), WriteOptions{StartBy: time.Now().Add(-time.Millisecond)})
-			assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeQuorumTimeout).Outcome)
+			assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeDeadlinePassed).Outcome)
 			got, err := node.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
 			require.NoError(t, err)
 			assert.Zero(t, got.Object)

@@ -19,12 +19,12 @@ func (c *Call) ParseQuery() {
 		return
 	}
 	c.Query.Parse(c.Request.URL.RawQuery)
-	c.Deadline = c.Query.time("deadline")
+	c.Deadline = c.Query.Time("deadline")
 	c.Response.pretty = c.Query.flag("pretty")
 }
 
-// time returns a parameter whose value must be a time in the format of RFC 3339.
-func (q *Query) time(name string) time.Time {
+// Time returns a parameter whose value must be a time in the format of RFC 3339, or the zero time.
+func (q *Query) Time(name string) time.Time {
 	value, present := q.Lookup(name)
 	if !present {
 		return time.Time{}
@@ -62,7 +62,7 @@ func (c *Call) checkDeadline() error {
 	if late < 0 {
 		return nil
 	}
-	return problem.Reject(api.CodeQuorumTimeout, api.DeadlinePassedDetail+" %v before the request could start, by this node's clock: send a later deadline, or check the clocks", late.Round(time.Millisecond))
+	return problem.Reject(api.CodeDeadlinePassed, "the deadline had passed %v before the request could start, by this node's clock: send a later deadline, or check the clocks", late.Round(time.Millisecond))
 }
 
 // withDeadline returns a context that ends at the client's deadline, if there is one.

@@ -76,7 +76,6 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 		}
 		options.ID, err = idempotencyKey(header)
 	case len(header["Idempotency-Key"]) > 0 && !isConditional: // clients add one to a condition unasked
-		// With api.IdempotencyKeyDetail as its prefix, clients would blame their clocks and retry.
 		err = problem.Invalid("the header Idempotency-Key needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
 	default:
 		err = rejectConditionalHeaders(header, "conditional writes and locks need a linearizable bucket. Set consistency=linearizable on a new bucket before its first write. In this one, Rondo-Context makes a write replace exactly what was read")
@@ -135,7 +134,7 @@ func idempotencyKey(header http.Header) (register.ID, error) {
 		return none, problem.Invalid("Idempotency-Key: %s: %v", problem.QuoteInput(values[0]), err)
 	}
 	if ahead := time.Until(id.Time()); ahead > register.MaxAhead {
-		return none, problem.Invalid(api.IdempotencyKeyDetail+"%s has a timestamp %v in the future: check the clocks of the client and of this node", problem.QuoteInput(values[0]), ahead.Round(time.Second))
+		return none, problem.Reject(api.CodeIdempotencyKeyAhead, "Idempotency-Key: %s has a timestamp %v in the future: check the clocks of the client and of this node", problem.QuoteInput(values[0]), ahead.Round(time.Second))
 	}
 	return id, nil
 }

@@ -36,7 +36,7 @@ func (h *Handlers) Put(c *call.Call, query KeyQuery) error {
 		return err
 	}
 
-	value := request.Value{ContentType: contentType, Bytes: c.Body, TTL: query.ttl}
+	value := request.Value{ContentType: contentType, Bytes: c.Body, TTL: query.ttl, Expiry: query.expiry}
 	return h.writeAndRespond(c, &query, value, options)
 }
 

@@ -17,7 +17,7 @@ import (
 const neverExpires time.Duration = -1
 
 // KeyQuery holds the parameters of a request on one key. Reads and writes accept the same ones,
-// except for "wait" and "preview", and ignore those that do not apply to them.
+// except for "wait", "preview" and "expires", and ignore those that do not apply to them.
 type KeyQuery struct {
 	levels      consistencyLevels
 	sloppy      quorum.BoolOverride
@@ -26,6 +26,7 @@ type KeyQuery struct {
 	fullReceipt bool          // list each replica in the receipt
 	returnValue bool          // include the resulting values in the response to a write
 	ttl         time.Duration // 0 means the bucket's default
+	expiry      uint64        // replaces ttl with a time in nanoseconds since 1970, unless it is 0
 	wait        time.Duration // how long a long poll waits for a change; 0 means no long poll
 	preview     previewSize
 }
@@ -44,7 +45,23 @@ func ParseReadQuery(c *call.Call) KeyQuery {
 	return query
 }
 
-// ParseWriteQuery parses the parameters of Handlers.Put, Patch and Delete.
+// ParsePutQuery parses the parameters of Handlers.Put.
+func ParsePutQuery(c *call.Call) KeyQuery {
+	query := ParseWriteQuery(c)
+	expires := c.Query.Time("expires")
+	switch {
+	case expires.IsZero():
+	case query.ttl != 0:
+		c.Query.RecordError(problem.Invalid("ttl and expires both say when the value expires: send only one of them"))
+	case expires.Unix() < 1 || expires.After(time.Unix(0, int64(request.MaxTimestamp))):
+		c.Query.RecordError(problem.Invalid("expires=%s: use a time between the years 1970 and 2250", expires.Format(time.RFC3339)))
+	default:
+		query.expiry = uint64(expires.UnixNano())
+	}
+	return query
+}
+
+// ParseWriteQuery parses the parameters of Handlers.Patch and Delete.
 func ParseWriteQuery(c *call.Call) KeyQuery {
 	params := &c.Query
 	var query KeyQuery

@@ -36,8 +36,8 @@ func checkTableWrite(c *call.Call, table *schema.Table, value *request.Value) er
 		return nil
 	case value.Patch:
 		return problem.Invalid("bucket %s is a DynamoDB table, and a patch could make an item invalid: use UpdateItem, or put the whole item", c.Bucket)
-	case value.TTL > 0:
-		return problem.Invalid("bucket %s is a DynamoDB table, whose items expire only by their TTL attribute: omit ttl, and keep locks in another bucket", c.Bucket)
+	case value.TTL > 0, value.Expiry != 0 && value.Restore == nil:
+		return problem.Invalid("bucket %s is a DynamoDB table, whose items expire only by their TTL attribute: omit ttl and expires, and keep locks in another bucket", c.Bucket)
 	}
 
 	it, err := decodeItem(c, table, value.ContentType, value.Bytes)
