@@ -26,8 +26,7 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 	if err := c.options.checkBatch(); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeLimit())
-	defer cancel()
+	c = c.beginCall(ctx)
 	results, err := c.sendBatch(ctx, bucket, operations)
 	if err != nil {
 		return nil, err
@@ -41,8 +40,12 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 		}
 	}
 	for i, result := range results {
-		if result.Status == http.StatusOK || result.Code == api.CodeKeyNotFound {
-			c.session.remember(pathOf(bucket, string(operations[i].Key)), result.Context)
+		path := pathOf(bucket, string(operations[i].Key))
+		switch {
+		case result.Code == api.CodeKeyNotFound, result.Status == http.StatusOK && operations[i].Delete:
+			c.session.rememberAbsence(path, result.Context)
+		case result.Status == http.StatusOK:
+			c.session.remember(path, result.Context)
 		}
 	}
 	return results, nil
@@ -124,22 +127,27 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 // applyDefaults fills in an operation's unset fields from the session and the options.
 func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 	put := !o.Get && !o.Patch && !o.Delete
-	o.Context = cmp.Or(o.Context, c.session.context(pathOf(bucket, string(o.Key))))
+	path := pathOf(bucket, string(o.Key))
+	if o.Patch {
+		o.Context = cmp.Or(o.Context, c.session.contextForPatch(path))
+	} else {
+		o.Context = cmp.Or(o.Context, c.session.context(path))
+	}
 	if o.Restore != nil {
 		return // its versions have their own types and expiry
 	}
 	if put {
 		o.Value.ContentType = cmp.Or(o.Value.ContentType, c.options.ContentType)
 	}
-	if (put || o.Patch) && c.options.TTL != 0 {
-		o.TTL = cmp.Or(o.TTL, max(c.options.TTL, 0).String())
+	if put || o.Patch {
+		o.TTL = cmp.Or(o.TTL, encodeTTL(c.options.TTL))
 	}
 }
 
 // GetAll reads any number of keys in batches, and yields them in order. As with Get, a key that
 // does not exist has no versions. A key that could not be read is yielded with its own error. In a
 // session, each read is at least as new as what the session has seen. GetAll refuses the same
-// options as Batch. It holds the values of one response at a time.
+// options as Batch. It holds the values of one response at a time, and each batch has its own time limit.
 func (c *Client) GetAll(ctx context.Context, bucket string, keys []string) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
 		// Once a whole request has failed, later ones are skipped: they would only time out too.

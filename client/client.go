@@ -44,10 +44,12 @@ import (
 // DefaultNode is used if Config.Nodes is empty.
 const DefaultNode = "http://127.0.0.1" + defaultPort
 
+// DefaultMaxInFlight is used if Config.MaxInFlight is 0.
+const DefaultMaxInFlight = 64
+
 const (
-	defaultPort        = ":7070"
-	defaultConnections = 64
-	dialTimeout        = 3 * time.Second // for one attempt to connect
+	defaultPort = ":7070"
+	dialTimeout = 3 * time.Second // for one attempt to connect
 )
 
 // keepAlive enables fast TCP keep-alive probes, so that a watch notices a node that has lost power.
@@ -60,19 +62,26 @@ var keepAlive = net.KeepAliveConfig{
 
 // Config describes how to reach a cluster. The zero value means one node at DefaultNode.
 type Config struct {
-	// Nodes lists base URLs in the form "https://host:port", "host:port" or "host". The default
-	// port is 7070. The default scheme is HTTPS if TLS is set, and HTTP otherwise.
+	// Nodes lists base URLs in the form "https://host:port", "host:port" or "host". An element can
+	// have several, separated by commas. The default port is 7070. The default scheme is HTTPS if TLS
+	// is set, and HTTP otherwise.
 	Nodes []string
 	// Region, if set, makes the client prefer the nodes in that region. It uses other nodes only if
 	// none of those is ready or can serve the request. The level "local" then refers to the region
 	// of the responding node, so a read may miss writes made in the preferred region.
-	Region      string
-	Timeout     time.Duration // per request, also sent to the node; 0 = the node's default
-	Connections int           // idle connections kept per node; 0 = 64
-	UserAgent   string        // "" = "rondo-client"
-	// User and Password are the credentials for HTTP Basic authentication; leave both empty for
-	// anonymous access. They are never sent to a redirect target or to a proxy from the
-	// environment.
+	Region string
+	// Timeout limits each call, with all its retries and its wait for MaxInFlight. Nodes get it as their
+	// own limit, and the client waits 2 s longer for their answer. The context can end a call earlier.
+	// With 0, the limit is the context's deadline, or else 15 s, which do not run while the call is in a
+	// queue that moves.
+	Timeout time.Duration
+	// MaxInFlight limits the concurrent requests; 0 means DefaultMaxInFlight. Further calls wait. Watches
+	// do not count, and the renewals and long polls of locks each have a limit of the same size.
+	MaxInFlight int
+	UserAgent   string // "" = "rondo-client"
+	// User and Password are the credentials; leave both empty for anonymous access. User is optional,
+	// because a password identifies its user. They are never sent to a redirect target or to a proxy
+	// from the environment.
 	User     string
 	Password string
 	// TLS configures certificate verification; nil uses the system's CA certificates. To trust the
@@ -87,7 +96,7 @@ type Config struct {
 	// Dial replaces the default TCP dialer if it is not nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Transport, unless nil, carries all requests in place of the client's own connections. It cannot be
-	// combined with TLS, Dial or Connections, and disables pipelining. If it fails a write, the outcome
+	// combined with TLS or Dial, and disables pipelining. If it fails a write, the outcome
 	// is unknown, unless it shows through net/http/httptrace that there was no connection.
 	Transport http.RoundTripper
 	// DisablePipelining sends every call as an ordinary HTTP request. Otherwise, once a node has
@@ -117,6 +126,9 @@ type Client struct {
 	session       *session // nil outside a session
 	senders       *senderPool
 	streaks       *streaks
+	limiters      *limiters
+	call          *call      // nil if each request is a call of its own; see beginCall
+	cleanups      *sync.Map  // has a channel for each Lock.abandon in progress, which is closed at its end
 	failovers     *sync.Pool // of *failover
 }
 
@@ -125,11 +137,15 @@ func New(config Config) (*Client, error) {
 	if len(config.Nodes) == 0 {
 		config.Nodes = []string{DefaultNode}
 	}
-	configuresConnections := config.TLS != nil || config.Dial != nil || config.Connections != 0
+	config.Nodes = strings.Split(strings.Join(config.Nodes, ","), ",")
+	configuresConnections := config.TLS != nil || config.Dial != nil
 	if config.Transport != nil && configuresConnections {
-		return nil, errors.New("set either Transport, or TLS, Dial and Connections")
+		return nil, errors.New("set either Transport, or TLS and Dial")
 	}
-	config.Connections = cmp.Or(config.Connections, defaultConnections)
+	if config.MaxInFlight < 0 {
+		return nil, fmt.Errorf("MaxInFlight is %d: use a positive number, or 0 for the default", config.MaxInFlight)
+	}
+	config.MaxInFlight = cmp.Or(config.MaxInFlight, DefaultMaxInFlight)
 	config.UserAgent = cmp.Or(config.UserAgent, "rondo-client")
 	if config.Timeout < 0 {
 		return nil, fmt.Errorf("timeout %v: must not be negative", config.Timeout)
@@ -142,18 +158,24 @@ func New(config Config) (*Client, error) {
 		clocks:        make([]nodeClock, len(config.Nodes)),
 		senders:       &senderPool{client: rand.Text()},
 		streaks:       &streaks{},
+		limiters:      newLimiters(config.MaxInFlight),
+		cleanups:      &sync.Map{},
 		failovers:     &sync.Pool{},
 		lastReconnect: &atomic.Pointer[time.Time]{},
 	}
 	switch {
-	case (config.User == "") != (config.Password == ""):
-		return nil, errors.New("set both User and Password, or neither")
+	case config.User != "" && config.Password == "":
+		return nil, errors.New("the password is empty: for anonymous access, leave out the user too")
 	case strings.Contains(config.User, ":"):
 		return nil, fmt.Errorf("user %q: a user name must not contain a colon", config.User)
 	case strings.ContainsAny(config.Password, "\r\n"):
 		return nil, errors.New("the password contains a line break: if it comes from a file, trim it")
 	case config.User != "":
 		c.authorization = "Basic " + base64.StdEncoding.EncodeToString([]byte(config.User+":"+config.Password))
+	case strings.ContainsFunc(config.Password, func(r rune) bool { return r < ' ' || r > '~' }):
+		return nil, errors.New("the password is not printable ASCII: set User too")
+	case config.Password != "":
+		c.authorization = "Bearer " + config.Password
 	}
 	if config.Region != "" {
 		c.locator = newRegionLocator(config.Region, len(config.Nodes))
@@ -208,7 +230,8 @@ func newTransport(config Config) *http.Transport {
 		},
 		TLSClientConfig:     config.TLS.Clone(),
 		TLSHandshakeTimeout: dialTimeout,
-		MaxIdleConnsPerHost: config.Connections,
+		MaxIdleConns:        2 * config.MaxInFlight, // however many nodes there are
+		MaxIdleConnsPerHost: config.MaxInFlight,
 		IdleConnTimeout:     90 * time.Second,
 		DisableCompression:  true,
 	}
@@ -254,8 +277,16 @@ func parseNodeURL(s, scheme string) (*url.URL, error) {
 }
 
 // Close closes idle connections, including those of clients derived from this one. It does not
-// interrupt requests: a pipeline is closed when its calls have ended.
+// interrupt requests: a pipeline is closed when its calls have ended. If a failed call of Lock may have
+// created its key, Close first waits until the client has tried to delete that.
 func (c *Client) Close() {
+	for done := range c.cleanups.Range {
+		<-done.(chan struct{})
+	}
+	c.closeConnections()
+}
+
+func (c *Client) closeConnections() {
 	c.http.CloseIdleConnections()
 	for i := range c.pipelines {
 		c.pipelines[i].close()

@@ -142,7 +142,7 @@ func TestRequestCarriesOptions(t *testing.T) {
 	assert.Zero(t, got.ContentLength, "empty value")
 	assert.Nil(t, got.Header["Content-Type"], "empty value")
 	assert.Equal(t, "timeout=3s", got.URL.RawQuery, "empty value")
-	_, err = c.With(Options{TTL: -1}).Put(t.Context(), "b", "k", nil)
+	_, err = c.With(Options{TTL: NoExpiry}).Put(t.Context(), "b", "k", nil)
 	require.NoError(t, err, "for ever")
 	assert.Equal(t, "0s", got.URL.Query().Get("ttl"), "for ever")
 }

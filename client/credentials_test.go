@@ -32,7 +32,8 @@ func TestPasswordStaysEncrypted(t *testing.T) {
 		{"LOCALHOST", nil, "http"},
 		{"localhost", func(c *Config) { c.Password = "" }, ""},
 		{"localhost", func(c *Config) { c.Password += "\n" }, ""},
-		{"localhost", func(c *Config) { c.User = "" }, ""},
+		{"localhost", func(c *Config) { c.User = "" }, "http"},
+		{"http://10.0.0.1", func(c *Config) { c.User = "" }, ""},
 		{"localhost", func(c *Config) { c.User = "a:b" }, ""},
 	} {
 		for _, nodes := range [][]string{{test.node}, {"localhost", test.node}} {
@@ -61,6 +62,12 @@ func TestTLSRefusesUnencryptedAddress(t *testing.T) {
 	config.PlainHTTP = true
 	_, err = New(config)
 	assert.NoError(t, err)
+}
+
+func TestPasswordAloneIsSentAsBearerToken(t *testing.T) {
+	c, err := New(Config{Password: "xyzzy"})
+	require.NoError(t, err)
+	assert.Equal(t, "Bearer xyzzy", c.authorization)
 }
 
 // The password is sent only to the configured node, never to the target of a redirect.

@@ -71,7 +71,7 @@ func appendParameter(query, name, value string) string {
 // isDeadlineRefusal reports whether a write was not started because its deadline had passed. If the client
 // is still there to receive that, the write was not late, and a clock is wrong.
 func isDeadlineRefusal(p *api.Problem) bool {
-	return p.Outcome == api.NotApplied && strings.Contains(p.Detail, api.DeadlinePassedDetail)
+	return p.Outcome == api.NotApplied && p.Code == api.CodeDeadlinePassed
 }
 
 // withoutDeadlines returns a client with which to resend a write after isDeadlineRefusal. A corrected

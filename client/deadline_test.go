@@ -15,7 +15,7 @@ import (
 	"github.com/rondodb/rondo/api"
 )
 
-const problemDeadlinePassed = `{"status":504,"code":"quorum_timeout","outcome":"not_applied","detail":"` + api.DeadlinePassedDetail + `"}`
+const problemDeadlinePassed = `{"status":504,"code":"deadline_passed","outcome":"not_applied"}`
 
 var writeCalls = map[string]func(context.Context, *Client) error{
 	"put":   put,

@@ -15,10 +15,12 @@ import (
 	"github.com/rondodb/rondo/api"
 )
 
-// Codes of errors for which there was no response. Their Status is 0.
+// Codes of errors for which there was no error response. Their Status is 0.
 const (
 	CodeUnreachable api.Code = "unreachable" // could not connect, so nothing was sent
 	CodeNoAnswer    api.Code = "no_answer"   // the request may have arrived
+	CodeNotSent     api.Code = "not_sent"    // the call ended before its next request, as in the queue for Config.MaxInFlight
+	CodeIncomplete  api.Code = "incomplete"  // Client.DeletePrefix has stopped early
 )
 
 // ErrResultExpired means that a write WAS applied, but that the value which Options.ReturnValue
@@ -46,6 +48,10 @@ func (e *Error) Error() string {
 		return fmt.Sprintf("connect to %s: %v", e.From, e.Err)
 	case CodeNoAnswer:
 		return fmt.Sprintf("no response from %s: %v", e.From, e.Err)
+	case CodeNotSent:
+		return fmt.Sprintf("the call ended before its request could be sent: %v", e.Err)
+	case CodeIncomplete:
+		return fmt.Sprintf("not all keys were deleted; call DeletePrefix again: %v", e.Err)
 	}
 	text := cmp.Or(e.Detail, e.Title, http.StatusText(e.Status))
 	if e.Code == "" {

@@ -283,7 +283,7 @@ func (c *Client) reconnect() {
 		return
 	}
 	if c.lastReconnect.CompareAndSwap(last, &now) {
-		c.Close()
+		c.closeConnections()
 	}
 }
 

@@ -115,15 +115,21 @@ type idempotentWrite struct {
 
 // doIdempotent is Do for a write to a linearizable bucket. It adds an idempotency key, so that the
 // write can be retried and is still applied at most once.
-func (c *Client) doIdempotent(ctx context.Context, r Request, out api.Response) error {
+func (c *Client) doIdempotent(ctx context.Context, r Request, out api.Response) (err error) {
+	// The slot comes first, so that the idempotency key does not age in the queue.
+	deadline, err := c.admit(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { c.limiters.requests.release(err) }()
 	write := &idempotentWrite{sender: c.senders.acquire()}
 	defer c.senders.release(write.sender)
-	return c.retryIdempotentWrite(ctx, write, r, out)
+	return c.retryIdempotentWrite(ctx, deadline, write, r, out)
 }
 
-// retryIdempotentWrite sends a write until it gets a definite response, at most maxTries times.
-// Like any other request, it fails immediately if no node is reachable.
-func (c *Client) retryIdempotentWrite(ctx context.Context, write *idempotentWrite, r Request, out api.Response) error {
+// retryIdempotentWrite sends a write until it gets a definite response, at most maxTries times, and
+// until the deadline. Like any other request, it fails immediately if no node is reachable.
+func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, write *idempotentWrite, r Request, out api.Response) error {
 	corrections := 0
 	for try := 1; ; try++ {
 		if !write.uncertain {
@@ -133,7 +139,7 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, write *idempotentWrit
 		}
 		r.Header.Set(idempotencyKeyHeader, write.key)
 		r.keyIssued = write.issued.Round(0)
-		err := c.Do(ctx, r, out)
+		err := c.sendRound(ctx, c.roundLimit(deadline), r, out)
 		var e *Error
 		if !errors.As(err, &e) {
 			return err
@@ -146,7 +152,7 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, write *idempotentWrit
 			if !e.followsUncertain && corrections < maxClockCorrections {
 				corrections++
 				// If a correction has not helped, the key is under heavy contention.
-				if corrections > 1 && !waitToRetry(ctx, try, e) {
+				if corrections > 1 && !waitToRetry(ctx, deadline, try, e) {
 					return err
 				}
 				continue
@@ -158,7 +164,7 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, write *idempotentWrit
 		if !IsTemporary(err) || e.Code == CodeUnreachable || try >= maxTries {
 			return err
 		}
-		if !waitToRetry(ctx, try, e) {
+		if !waitToRetry(ctx, deadline, try, e) {
 			return err
 		}
 		if write.uncertain && r.isTooOldToResend() {
@@ -167,13 +173,17 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, write *idempotentWrit
 	}
 }
 
+// roundLimit returns the time for one round of a write that can be retried. It leaves half of a long time
+// limit for further rounds, so that a silent node cannot use it up.
+func (c *Client) roundLimit(deadline time.Time) time.Duration {
+	left := time.Until(deadline)
+	return min(max(left/2, usualNodeTimeout), left, c.timeLimit())
+}
+
 // isIdempotencyKeyRejected reports whether a node found the time in the idempotency key too far in
 // the past or in the future.
 func (e *Error) isIdempotencyKeyRejected() bool {
-	if e.Code == api.CodeInvalidArgument {
-		return strings.HasPrefix(e.Detail, api.IdempotencyKeyDetail)
-	}
-	return e.Code == api.CodeOutcomeExpired
+	return e.Code == api.CodeOutcomeExpired || e.Code == api.CodeIdempotencyKeyAhead
 }
 
 // markUncertain adjusts the error of one attempt to describe the whole write, given that another

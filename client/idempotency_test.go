@@ -258,7 +258,7 @@ func TestWrongClockIsCorrected(t *testing.T) {
 				w.Header().Set("Date", now.UTC().Format(http.TimeFormat))
 				switch ahead := timeOfKey(r.Header.Get("Idempotency-Key")).Sub(now); {
 				case ahead > time.Second:
-					respond(400, `{"code":"invalid_argument","detail":"Idempotency-Key: in the future"}`)(w, r)
+					respond(400, `{"code":"idempotency_key_ahead"}`)(w, r)
 				case ahead < -time.Second:
 					respond(409, problemExpired)(w, r)
 				default:

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -26,6 +27,9 @@ const NoContext = api.NoContext
 // it as Options.IfMatch, or as the context of an operation in a batch or a transaction.
 const Exists = api.Exists
 
+// NoExpiry is the TTL of a value that never expires, whatever its bucket's setting.
+const NoExpiry time.Duration = math.MaxInt64
+
 // Options apply to all requests of a client; see Client.With. The zero value uses the bucket's
 // settings. Reads disregard the options that describe writes, and writes those that describe reads.
 // Otherwise, a call that cannot honor an option fails with api.CodeInvalidArgument.
@@ -35,7 +39,7 @@ type Options struct {
 	R, W, DW string
 	// Sloppy allows fallback replicas for owners that are down; nil uses the bucket's setting.
 	Sloppy *bool
-	// TTL is the time to live of written values, at least 1 s. A negative TTL means no expiry.
+	// TTL is the time to live of written values, at least 1 s, or NoExpiry.
 	TTL time.Duration
 	// ContentType is the content type of written values. If it is "", the node detects JSON, text
 	// or binary.
@@ -59,6 +63,17 @@ type Options struct {
 	// Once adds an idempotency key to each write in a linearizable bucket, so that the client can
 	// retry it and it is applied at most once. Conditional writes always have one.
 	Once bool
+}
+
+// encodeTTL returns a TTL in the form of the API, or "" if it is not set.
+func encodeTTL(ttl time.Duration) string {
+	switch ttl {
+	case 0:
+		return ""
+	case NoExpiry:
+		return "0s"
+	}
+	return ttl.String()
 }
 
 // pathOf returns the URL path of a key. Sessions use it as their map key.
@@ -85,7 +100,7 @@ func (c *Client) newKeyRequest(method, bucket, key string) Request {
 		r.Query.Set("sloppy", strconv.FormatBool(*o.Sloppy))
 	}
 	if o.TTL != 0 {
-		r.Query.Set("ttl", max(o.TTL, 0).String())
+		r.Query.Set("ttl", encodeTTL(o.TTL))
 	}
 	if o.FullReceipt {
 		r.Query.Set("receipt", "full")
@@ -99,8 +114,14 @@ func (c *Client) newKeyRequest(method, bucket, key string) Request {
 // sendKeyRequest sends a request for one key, with the causal context from the options or the session.
 func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, error) {
 	o := &c.options
+	if err := checkTTL("Options.TTL", o.TTL); err != nil {
+		return nil, err
+	}
 	isWrite := !isRead(r.Method)
 	causalContext := cmp.Or(o.Context, c.session.context(r.Path))
+	if r.Method == http.MethodPatch {
+		causalContext = cmp.Or(o.Context, c.session.contextForPatch(r.Path))
+	}
 	if o.IfAbsent && isWrite {
 		r.Header["If-None-Match"] = []string{"*"}
 		causalContext = o.Context
@@ -132,7 +153,11 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 	case err != nil:
 		return nil, err
 	}
-	c.session.remember(r.Path, object.Context)
+	if isNotFound := err != nil; isNotFound || r.Method == http.MethodDelete {
+		c.session.rememberAbsence(r.Path, object.Context)
+	} else {
+		c.session.remember(r.Path, object.Context)
+	}
 	if object.ResultExpired {
 		return object, ErrResultExpired
 	}

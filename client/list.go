@@ -7,7 +7,6 @@ import (
 	"iter"
 	"maps"
 	"math"
-	"net/http"
 	"net/url"
 	"strconv"
 
@@ -18,8 +17,8 @@ import (
 // are all keys. A key that exists throughout the listing is yielded exactly once. An error ends the
 // sequence.
 //
-// List, Group and Find honor the options R and Sloppy. They refuse IfAbsent, IfMatch, Context,
-// Once, ReturnValue and FullReceipt.
+// List, Group and Find, and their forms for one page, honor the options R and Sloppy. They refuse
+// IfAbsent, IfMatch, Context, Once, ReturnValue and FullReceipt. Each page has its own time limit.
 func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[string, error] {
 	query := url.Values{}
 	setUnlessEmpty(query, "prefix", prefix)
@@ -38,45 +37,84 @@ type Range struct {
 	// the part of the key after the prefix.
 	From, To string
 	Reverse  bool // descending order
-	Limit    int  // maximum number of keys; 0 = no limit
+	Limit    int  // maximum number of keys; 0 = no limit, or 100 for one page
 }
 
-// objectPageSize is how many objects Client.Group and Client.Find ask for at a time.
-const objectPageSize = 200
+// query adds the parameters for the range, with values, to those that select the keys.
+func (r Range) query(selection url.Values) url.Values {
+	setUnlessEmpty(selection, "from", r.From)
+	setUnlessEmpty(selection, "to", r.To)
+	selection.Set("values", "true")
+	selection.Set("reverse", strconv.FormatBool(r.Reverse))
+	return selection
+}
+
+const (
+	objectPageSize  = 200 // how many objects Client.Group and Client.Find ask for at a time
+	defaultPageSize = 100 // of the calls that return one page
+)
 
 // Group yields the keys of one key group that begin with prefix, in order, with their values but
 // without receipts. The bucket must have a group delimiter, and prefix must contain it, as in
 // "room42/". An error ends the sequence.
 func (c *Client) Group(ctx context.Context, bucket, prefix string, r Range) iter.Seq2[*api.Object, error] {
-	return c.listObjects(ctx, bucket, r, url.Values{"prefix": {prefix}})
+	return c.listObjects(ctx, bucket, r.query(url.Values{"prefix": {prefix}}), r.Limit)
 }
 
 // Query selects keys by a secondary index.
 type Query struct {
 	By string   // the index, such as "email" or "customer,created"
-	Is []string // exact values for the leading fields of the index
+	Is []string // exact values for the leading fields of the index; nil or at least one
 	// Range applies to the next field of the index.
 	Range
 }
 
+func (q Query) query() url.Values { return q.Range.query(url.Values{"by": {q.By}, "is": q.Is}) }
+
 // Find yields the keys that match a query, in index order, with their values but without receipts.
 // An error ends the sequence.
 func (c *Client) Find(ctx context.Context, bucket string, q Query) iter.Seq2[*api.Object, error] {
-	return c.listObjects(ctx, bucket, q.Range, url.Values{"by": {q.By}, "is": q.Is})
+	return c.listObjects(ctx, bucket, q.query(), q.Limit)
 }
 
-// listObjects yields the keys of a range, with their values.
-func (c *Client) listObjects(ctx context.Context, bucket string, r Range, query url.Values) iter.Seq2[*api.Object, error] {
-	setUnlessEmpty(query, "from", r.From)
-	setUnlessEmpty(query, "to", r.To)
-	query.Set("values", "true")
-	query.Set("reverse", strconv.FormatBool(r.Reverse))
+// ListPage returns one page of the keys that begin with prefix, with their values. It has at most limit
+// keys, up to api.MaxPageKeys; 0 means 100. cursor is "" for the first page, and otherwise the Cursor of
+// the previous one. A page can be short or empty: only one without a cursor is the last.
+func (c *Client) ListPage(ctx context.Context, bucket, prefix string, limit int, cursor string) (*api.Page[api.Object], error) {
+	query := url.Values{"values": {"true"}}
+	setUnlessEmpty(query, "prefix", prefix)
+	return c.objectPage(ctx, bucket, query, limit, cursor)
+}
+
+// GroupPage returns one page of what Group yields, with at most r.Limit keys. See ListPage.
+func (c *Client) GroupPage(ctx context.Context, bucket, prefix string, r Range, cursor string) (*api.Page[api.Object], error) {
+	return c.objectPage(ctx, bucket, r.query(url.Values{"prefix": {prefix}}), r.Limit, cursor)
+}
+
+// FindPage returns one page of what Find yields, with at most q.Limit keys. See ListPage.
+func (c *Client) FindPage(ctx context.Context, bucket string, q Query, cursor string) (*api.Page[api.Object], error) {
+	return c.objectPage(ctx, bucket, q.query(), q.Limit, cursor)
+}
+
+func (c *Client) objectPage(ctx context.Context, bucket string, query url.Values, limit int, cursor string) (*api.Page[api.Object], error) {
+	page, err := readPage[api.Object](ctx, c, bucket, query, cmp.Or(limit, defaultPageSize), cursor)
+	if err != nil {
+		return nil, err
+	}
+	for i := range page.Keys {
+		page.Keys[i].Bucket = bucket
+	}
+	return page, nil
+}
+
+// listObjects yields up to limit keys with their values, or all if it is 0.
+func (c *Client) listObjects(ctx context.Context, bucket string, query url.Values, limit int) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
-		if r.Limit < 0 {
+		if limit < 0 {
 			yield(nil, invalidArgument("Range.Limit is negative: use 0 for no limit"))
 			return
 		}
-		limit := cmp.Or(r.Limit, math.MaxInt)
+		limit := cmp.Or(limit, math.MaxInt)
 		for object, err := range paginate[api.Object](ctx, c, bucket, query, limit, objectPageSize) {
 			if err != nil {
 				yield(nil, err)
@@ -100,48 +138,55 @@ func setUnlessEmpty(query url.Values, name, value string) {
 // paginate yields up to limit elements of a listing, and requests size of them per page.
 func paginate[T any](ctx context.Context, c *Client, bucket string, query url.Values, limit, size int) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		var none T
-		if err := c.options.checkListing("a listing"); err != nil {
-			yield(none, err)
-			return
-		}
-		query := maps.Clone(query)
-		if c.options.Sloppy != nil {
-			query.Set("sloppy", strconv.FormatBool(*c.options.Sloppy))
-		}
-		if c.options.R != "" {
-			query.Set("r", c.options.R)
-		}
+		cursor := ""
 		for left := limit; left > 0; {
-			query.Set("limit", strconv.Itoa(min(left, size)))
-			var page api.Page[T]
-			r := Request{Path: keysPath + url.PathEscape(bucket), Query: query, Timed: true}
-			err := c.Do(ctx, r, &page)
-			if err == nil && query.Has("reverse") && page.Receipt == nil { // only ordered pages have a receipt
-				err = &Error{Problem: api.Problem{
-					Status: http.StatusBadRequest,
-					Code:   api.CodeInvalidArgument,
-					Detail: fmt.Sprintf("the keys that begin with %q are not one group: end the prefix with the bucket's group delimiter",
-						query.Get("prefix")),
-				}}
-			}
+			page, err := readPage[T](ctx, c, bucket, query, min(left, size), cursor)
 			if err != nil {
+				var none T
 				yield(none, err)
 				return
 			}
 			for _, element := range page.Keys {
-				if object, ok := any(&element).(api.Response); ok {
-					*object.Meta() = api.ResponseMeta{From: page.From}
-				}
 				if !yield(element, nil) {
 					return
 				}
 			}
-			left -= len(page.Keys)
 			if page.Cursor == "" {
 				return
 			}
-			query.Set("cursor", page.Cursor)
+			left -= len(page.Keys)
+			cursor = page.Cursor
 		}
 	}
+}
+
+// readPage reads one page of a listing. It does not modify query.
+func readPage[T any](ctx context.Context, c *Client, bucket string, query url.Values, size int, cursor string) (*api.Page[T], error) {
+	if err := c.options.checkListing("a listing"); err != nil {
+		return nil, err
+	}
+	if values := query["is"]; values != nil && len(values) == 0 {
+		return nil, invalidArgument("Query.Is is empty, and would match every key: give it a value, or leave it nil")
+	}
+	query = maps.Clone(query)
+	query.Set("limit", strconv.Itoa(size))
+	setUnlessEmpty(query, "cursor", cursor)
+	setUnlessEmpty(query, "r", c.options.R)
+	if c.options.Sloppy != nil {
+		query.Set("sloppy", strconv.FormatBool(*c.options.Sloppy))
+	}
+
+	page := &api.Page[T]{}
+	if err := c.Do(ctx, Request{Path: keysPath + url.PathEscape(bucket), Query: query, Timed: true}, page); err != nil {
+		return nil, err
+	}
+	if query.Has("reverse") && page.Receipt == nil { // only ordered pages have a receipt
+		return nil, invalidArgument(fmt.Sprintf("the keys that begin with %q are not one group: end the prefix with the bucket's group delimiter", query.Get("prefix")))
+	}
+	for i := range page.Keys {
+		if object, ok := any(&page.Keys[i]).(api.Response); ok {
+			*object.Meta() = api.ResponseMeta{From: page.From}
+		}
+	}
+	return page, nil
 }

@@ -17,14 +17,15 @@ import (
 // ErrLockLost is the cause with which a lock's context ends when another client may hold the lock.
 var ErrLockLost = errors.New("the lock was lost")
 
+// ErrLockHeld is what Client.TryLock returns, wrapped, if another client holds the lock.
+var ErrLockHeld = errors.New("another client holds the lock")
+
 const (
 	// defaultLease is Options.TTL for locks.
 	defaultLease = 30 * time.Second
 	// maxLockPoll limits one long poll, during which a waiter cannot detect that its node has
 	// stalled.
 	maxLockPoll = 5 * time.Second
-	// acquireGrace is how long an attempt to take a lock may continue after its caller has given up.
-	acquireGrace = time.Second
 )
 
 // Lock is a lease-based distributed lock, stored as a key in a linearizable bucket. See
@@ -35,16 +36,19 @@ type Lock struct {
 	// not know yet that it has lost the lock.
 	Token uint64
 
-	client *Client
+	caller *Client // with the application's timeout
+	client *Client // with the timeout of one attempt
 	put    Request // without a condition
 	get    Request
 	ttl    time.Duration
 	sender *sender
 
-	// Client.Lock owns these fields first, then renewLoop, and then Unlock.
+	// Client.Lock owns these fields first, then renewLoop, and then Unlock. If it fails, abandon takes over.
 	revision    string    // of the key
 	lastWrite   time.Time // a lower bound for the time of the last write; the key expires ttl later
 	streakBegan time.Time // see streak
+	creation    lockWrite
+	latest      *lockWrite // the last write that was sent; nil if there is none
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -54,23 +58,40 @@ type Lock struct {
 	err    error // the result of Unlock
 }
 
+// lockWrite is a write of a lock's key, which can be sent again until its outcome is known.
+type lockWrite struct {
+	idempotentWrite
+	request Request
+}
+
 // Lock blocks until it has acquired the lock, by creating the key with value, which should identify
 // the holder. It renews the lease until Unlock. If this process dies, the key expires after
 // Options.TTL (30 s by default), and another client can acquire the lock.
 //
-// ctx limits only the wait, not how long the lock is held. Lock keeps waiting through temporary
-// errors. Clients that have waited longer usually go first, but the order is not strict. If ctx ends
-// during an attempt to create the key, Lock waits up to a second for the response, and may succeed.
+// ctx limits only the wait, not how long the lock is held, and Config.Timeout only each attempt. Lock
+// keeps waiting through temporary errors. Clients that have waited longer usually go first, but the
+// order is not strict. If Lock fails after an attempt that may have created the key, the client deletes
+// that in the background, and Close waits for it.
 //
-// Lock refuses the options IfAbsent, IfMatch, Context, ReturnValue and FullReceipt, and a negative
-// TTL. After an error, this process may still hold the lock until the key expires.
+// Lock refuses the options IfAbsent, IfMatch, Context, ReturnValue and FullReceipt, and NoExpiry.
 func (c *Client) Lock(ctx context.Context, bucket, key string, value []byte) (*Lock, error) {
+	return c.lock(ctx, bucket, key, value, (*Lock).acquire)
+}
+
+// TryLock is like Lock, but makes only one attempt. If another client holds the lock, the error wraps
+// ErrLockHeld.
+func (c *Client) TryLock(ctx context.Context, bucket, key string, value []byte) (*Lock, error) {
+	return c.lock(ctx, bucket, key, value, (*Lock).acquireIfFree)
+}
+
+func (c *Client) lock(ctx context.Context, bucket, key string, value []byte, acquire func(*Lock, context.Context) error) (*Lock, error) {
 	if err := c.options.checkLock(); err != nil {
 		return nil, err
 	}
 	options := c.options
 	options.TTL = cmp.Or(options.TTL, defaultLease)
 	l := &Lock{
+		caller: c,
 		client: c.With(options),
 		ttl:    options.TTL,
 		sender: c.senders.acquire(),
@@ -83,11 +104,13 @@ func (c *Client) Lock(ctx context.Context, bucket, key string, value []byte) (*L
 	l.put = l.client.newPutRequest(bucket, key, value)
 	l.get = l.client.newKeyRequest(http.MethodGet, bucket, key)
 	l.get.Query.Del("ttl")
+	l.creation = l.newWrite(withHeader(l.put, "If-None-Match", "*"))
 
-	if err := l.acquire(ctx); err != nil {
-		c.senders.release(l.sender)
-		return nil, fmt.Errorf("wait for lock %s/%s: %w", bucket, key, err)
+	if err := acquire(l, ctx); err != nil {
+		l.abandon(ctx)
+		return nil, fmt.Errorf("acquire lock %s/%s: %w", bucket, key, err)
 	}
+	l.streakBegan = cmp.Or(l.streakBegan, time.Now())
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	go l.renewLoop()
 	return l, nil
@@ -99,7 +122,8 @@ func (c *Client) Lock(ctx context.Context, bucket, key string, value []byte) (*L
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Unlock releases the lock. It returns ErrLockLost if the lock was lost earlier, in which case
-// another client may have done the same work. After any other error, the lease expires.
+// another client may have done the same work. Any other error says only that the key could
+// not be deleted, and is left to expire.
 func (l *Lock) Unlock() error {
 	l.unlock.Do(func() {
 		close(l.stop)
@@ -128,11 +152,10 @@ func (l *Lock) acquire(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 
-	write := &idempotentWrite{sender: l.sender}
 	for failures := 0; ; {
-		err := l.tryAcquire(ctx, write)
+		err := l.tryAcquire(ctx)
 		if err == nil {
-			l.streakBegan = cmp.Or(streakBegan, time.Now())
+			l.streakBegan = streakBegan
 			return nil
 		}
 		streakBegan = time.Time{}
@@ -143,17 +166,17 @@ func (l *Lock) acquire(ctx context.Context) error {
 			return err
 		case IsPreconditionFailed(err):
 			failures = 0
-			if time.Since(write.issued) > l.ttl {
-				write.uncertain = false // an attempt that old is no longer expected to arrive
+			if time.Since(l.creation.issued) > l.ttl {
+				l.creation.uncertain = false // an attempt that old is no longer expected to arrive
 			}
-			l.awaitRelease(ctx, write, began)
+			l.awaitRelease(ctx, began)
 		case e.isIdempotencyKeyRejected() && e.followsUncertain:
 			// The outcome of the earlier attempt is unknowable. If it took the lock, the lease
 			// expires.
-			write.uncertain = false
+			l.creation.uncertain = false
 		case IsTemporary(err):
 			failures++
-			waitToRetry(ctx, failures, e)
+			sleep(ctx, retryDelay(failures, e))
 		default:
 			return err
 		}
@@ -163,12 +186,17 @@ func (l *Lock) acquire(ctx context.Context) error {
 	}
 }
 
-// tryAcquire tries to create the key.
-func (l *Lock) tryAcquire(ctx context.Context, write *idempotentWrite) error {
-	// An interrupted attempt may still create the key, which would block everyone for a whole lease.
-	ctx, cancel := withGrace(ctx, acquireGrace)
-	defer cancel()
-	if err := l.sendAndRecordRevision(ctx, write, withHeader(l.put, "If-None-Match", "*")); err != nil {
+func (l *Lock) acquireIfFree(ctx context.Context) error {
+	err := l.tryAcquire(ctx)
+	if IsPreconditionFailed(err) {
+		return fmt.Errorf("%w: %w", ErrLockHeld, err)
+	}
+	return err
+}
+
+// tryAcquire tries to create the key, and makes sure that its lease is fresh.
+func (l *Lock) tryAcquire(ctx context.Context) error {
+	if err := l.create(ctx); err != nil {
 		return err
 	}
 	token, err := strconv.ParseUint(l.revision, 10, 64)
@@ -176,27 +204,55 @@ func (l *Lock) tryAcquire(ctx context.Context, write *idempotentWrite) error {
 		return fmt.Errorf("parse revision: %w", err)
 	}
 	l.Token = token
-	if time.Since(l.lastWrite) < l.renewAfter() {
-		return nil
-	}
 
 	// The answer may be the replay of a much earlier attempt, whose key has expired or soon will.
 	// Only a renewal proves that the lock is still ours.
-	write.uncertain = false
 	for time.Since(l.lastWrite) >= l.renewAfter() {
-		if err := l.updateIfUnchanged(ctx, l.put); err != nil {
+		if err := l.updateIfUnchanged(ctx, time.Now().Add(l.ttl), l.put); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+func (l *Lock) create(ctx context.Context) error {
+	deadline, err := l.caller.admit(ctx)
+	if e, ok := errors.AsType[*Error](err); ok && l.creation.uncertain {
+		e.markUncertain(l.creation.request)
+	}
+	if err != nil {
+		return err
+	}
+	err = l.send(ctx, deadline, &l.creation)
+	l.client.limiters.requests.release(err)
+	return err
+}
+
+// abandon ends a failed acquisition. If that may have created the key, which would block everyone for a
+// whole lease, it deletes the key in the background.
+func (l *Lock) abandon(ctx context.Context) {
+	mayOwnKey := l.revision != "" || l.latest != nil && l.latest.uncertain
+	if !mayOwnKey {
+		l.client.senders.release(l.sender)
+		return
+	}
+	done := make(chan struct{})
+	l.client.cleanups.Store(done, nil)
+	go func() {
+		defer close(done)
+		defer l.client.cleanups.Delete(done)
+		defer l.client.senders.release(l.sender)
+		// The caller already has an error. After another one, the lease expires.
+		_ = l.deleteKey(context.WithoutCancel(ctx))
+	}()
+}
+
 // awaitRelease long-polls the key, and returns when it is worth trying to take it again.
-func (l *Lock) awaitRelease(ctx context.Context, write *idempotentWrite, waitingSince time.Time) {
+func (l *Lock) awaitRelease(ctx context.Context, waitingSince time.Time) {
 	poll := l.get
 	for revision := ""; ; {
 		var held api.Object
-		err := l.client.Do(ctx, poll, &held)
+		err := l.poll(ctx, poll, &held)
 		var e *Error
 		errors.As(err, &e)
 		switch {
@@ -206,11 +262,10 @@ func (l *Lock) awaitRelease(ctx context.Context, write *idempotentWrite, waiting
 		case e != nil && e.Status == http.StatusNotModified:
 			return
 		case err != nil || held.Context == revision:
-			// Fall back to polling: the user may not read the key, or the node has too many long
-			// polls.
+			// Fall back to polling: the user may not read the key, or there are too many long polls.
 			sleep(ctx, min(l.ttl/20, retryBackoff.Max))
 			return
-		case write.uncertain && revision != "":
+		case l.creation.uncertain && revision != "":
 			return // the new holder may be our own earlier attempt
 		}
 		revision = held.Context
@@ -218,6 +273,23 @@ func (l *Lock) awaitRelease(ctx context.Context, write *idempotentWrite, waiting
 		poll.Query = maps.Clone(poll.Query)
 		poll.Query.Set("wait", min(l.ttl/10, maxLockPoll).String())
 	}
+}
+
+// errTooManyPolls means that limiters.polls has no slot.
+var errTooManyPolls = errors.New("too many long polls")
+
+// poll reads the key.
+func (l *Lock) poll(ctx context.Context, r Request, held *api.Object) error {
+	if r.longPollWait() == 0 {
+		return l.client.Do(ctx, r, held)
+	}
+	polls := &l.client.limiters.polls
+	if !polls.tryAcquire() {
+		return errTooManyPolls
+	}
+	err := l.client.Do(ctx, r, held)
+	polls.release(err)
+	return err
 }
 
 // renewLoop renews the lease until Unlock. The lock is lost if renewals fail for too long, or if
@@ -231,9 +303,7 @@ func (l *Lock) renewLoop() {
 		case <-time.After(time.Until(l.lastWrite.Add(l.renewAfter()))):
 		}
 		// Unlock does not interrupt a renewal, because that would leave the revision unknown.
-		ctx, cancel := context.WithDeadline(l.ctx, l.lastWrite.Add(l.safeLeaseDuration()))
-		err := l.updateIfUnchanged(ctx, l.put)
-		cancel()
+		err := l.updateIfUnchanged(l.ctx, l.lastWrite.Add(l.safeLeaseDuration()), l.put)
 		if err != nil {
 			l.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))
 			return
@@ -247,14 +317,9 @@ func (l *Lock) release() error {
 		return ErrLockLost
 	}
 	l.cancel(nil)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), l.renewAfter())
-	defer cancel()
 
-	r := l.put
-	r.Method = http.MethodDelete
-	r.Body = nil
 	began := time.Now()
-	err := l.updateIfUnchanged(ctx, r)
+	err := l.deleteKey(context.WithoutCancel(l.ctx))
 	if IsPreconditionFailed(err) {
 		return ErrLockLost
 	}
@@ -262,45 +327,63 @@ func (l *Lock) release() error {
 	return err
 }
 
-// updateIfUnchanged writes or deletes the key if its revision is unchanged. It retries temporary
-// errors until ctx ends.
-func (l *Lock) updateIfUnchanged(ctx context.Context, r Request) error {
-	r = withHeader(r, "If-Match", `"`+l.revision+`"`)
-	write := &idempotentWrite{sender: l.sender}
+// deleteKey deletes the key if it is still ours.
+func (l *Lock) deleteKey(ctx context.Context) error {
+	deadline := time.Now().Add(min(l.renewAfter(), l.caller.timeLimit()))
+	if l.latest.uncertain {
+		// Its replay reveals the revision, and keeps a delayed attempt from being applied later.
+		if err := l.sendUntilAnswered(ctx, deadline, l.latest); err != nil {
+			return err
+		}
+	}
+	r := l.put
+	r.Method = http.MethodDelete
+	r.Body = nil
+	return l.updateIfUnchanged(ctx, deadline, r)
+}
+
+func (l *Lock) newWrite(r Request) lockWrite {
+	return lockWrite{idempotentWrite: idempotentWrite{sender: l.sender}, request: r}
+}
+
+// updateIfUnchanged writes or deletes the key if its revision is unchanged.
+func (l *Lock) updateIfUnchanged(ctx context.Context, deadline time.Time, r Request) error {
+	write := l.newWrite(withHeader(r, "If-Match", `"`+l.revision+`"`))
+	return l.sendUntilAnswered(ctx, deadline, &write)
+}
+
+// sendUntilAnswered retries a write after temporary errors, until the deadline.
+func (l *Lock) sendUntilAnswered(ctx context.Context, deadline time.Time, write *lockWrite) (err error) {
+	leases := &l.client.limiters.leases
+	if err := leases.acquire(ctx, &call{deadline: deadline}); err != nil {
+		return err
+	}
+	defer func() { leases.release(err) }()
+
 	for try := 1; ; try++ {
-		err := l.sendAndRecordRevision(ctx, write, r)
+		err := l.send(ctx, deadline, write)
 		var e *Error
-		if !errors.As(err, &e) || !IsTemporary(err) || !waitToRetry(ctx, try, e) {
+		if !errors.As(err, &e) || !IsTemporary(err) || !waitToRetry(ctx, deadline, try, e) {
 			return err
 		}
 	}
 }
 
-// sendAndRecordRevision writes the key, and records the new revision and the earliest possible time
-// of the write.
-func (l *Lock) sendAndRecordRevision(ctx context.Context, write *idempotentWrite, r Request) error {
-	ctx, cancel := context.WithTimeout(ctx, l.attemptTimeout())
-	defer cancel()
+// send makes one attempt at a write, and records the new revision and the earliest possible time of the
+// write.
+func (l *Lock) send(ctx context.Context, deadline time.Time, write *lockWrite) error {
+	if limit := time.Now().Add(l.attemptTimeout()); limit.Before(deadline) {
+		deadline = limit
+	}
+	l.latest = write
 	var written api.Object
-	if err := l.client.retryIdempotentWrite(ctx, write, r, &written); err != nil {
+	if err := l.client.retryIdempotentWrite(ctx, deadline, &write.idempotentWrite, write.request, &written); err != nil {
 		return err
 	}
+	write.uncertain = false
 	l.revision = written.Context
 	l.lastWrite = write.issued
 	return nil
-}
-
-// withGrace returns a context that ends some time after its parent.
-func withGrace(parent context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
-	stop := context.AfterFunc(parent, func() {
-		sleep(ctx, grace)
-		cancel(context.Cause(parent))
-	})
-	return ctx, func() {
-		stop()
-		cancel(nil)
-	}
 }
 
 // withHeader returns a copy of a request with one more header.

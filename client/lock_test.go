@@ -204,27 +204,36 @@ func TestLockWithinContext(t *testing.T) {
 }
 
 // A caller that gives up while the key is being created must not leave a lock that nobody releases.
-func TestLockFinishesItsAttempt(t *testing.T) {
+func TestAbandonedLockIsDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newRegister()
-		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
-			time.Sleep(200 * time.Millisecond)
-			s.ServeHTTP(w, r)
-		})
+		c := cluster(t, after(2*time.Second, s.ServeHTTP))
 		const patience = 100 * time.Millisecond
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		defer cancel()
-		lock, err := c.Lock(ctx, "locks", "report", nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(patience, cancel)
+		began := time.Now()
+		_, err := c.Lock(ctx, "locks", "report", nil)
+		assert.ErrorIs(t, err, context.Canceled)
+		assert.Equal(t, patience, time.Since(began))
+
+		c.Close()
+		assert.Equal(t, 2, s.last, "one write must create the key, and one delete it")
+		assert.Zero(t, s.revision)
+	})
+}
+
+func TestTryLock(t *testing.T) {
+	inMemory(t, func(t *testing.T, s *register, c *Client) {
+		lock, err := c.TryLock(t.Context(), "locks", "report", nil)
 		require.NoError(t, err)
+		_, err = c.TryLock(t.Context(), "locks", "report", nil)
+		assert.ErrorIs(t, err, ErrLockHeld)
 		require.NoError(t, lock.Unlock())
 
 		s.set(func() { s.silent = true })
-		ctx, cancel = context.WithTimeout(t.Context(), patience)
-		defer cancel()
-		began := time.Now()
-		_, err = c.Lock(ctx, "locks", "other", nil)
-		assert.ErrorIs(t, err, context.DeadlineExceeded)
-		assert.Equal(t, patience+acquireGrace, time.Since(began))
+		_, err = c.TryLock(t.Context(), "locks", "report", nil)
+		require.Error(t, err)
+		assert.NotErrorIs(t, err, ErrLockHeld)
 	})
 }
 

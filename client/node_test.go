@@ -5,12 +5,13 @@ import (
 	"crypto/rand"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"os"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -90,8 +91,8 @@ func TestCompareAndSetOfNewKeyHasOneWinner(t *testing.T) {
 	require.NoError(t, err)
 	defer rondo.Close()
 	ctx := t.Context()
-	create := client.Request{Method: http.MethodPut, Path: "/v1/buckets/seats", Body: []byte(`{"consistency":"linearizable"}`)}
-	require.NoError(t, rondo.Do(ctx, create, nil))
+	_, err = rondo.ConfigureBucket(ctx, "seats", client.BucketConfig{Consistency: api.Linearizable})
+	require.NoError(t, err)
 	seat := rand.Text()
 	read, err := rondo.Get(ctx, "seats", seat)
 	require.NoError(t, err)
@@ -102,4 +103,47 @@ func TestCompareAndSetOfNewKeyHasOneWinner(t *testing.T) {
 	if _, err := buyer.Put(ctx, "seats", seat, []byte("bob")); !client.IsPreconditionFailed(err) {
 		t.Errorf("second write: got %v, want a failed precondition", err)
 	}
+}
+
+// Any value comes back as it was stored, and an update with the identity changes nothing.
+func TestValuesSurviveUpdate(t *testing.T) {
+	rondo, err := client.New(client.Config{Nodes: nodes, Timeout: time.Minute})
+	require.NoError(t, err)
+	defer rondo.Close()
+	ctx := t.Context()
+	_, err = rondo.ConfigureBucket(ctx, "values", client.BucketConfig{TTL: 24 * time.Hour, DW: "0"})
+	require.NoError(t, err)
+	readOnly := func(t *rapid.T) api.Value {
+		object, err := rondo.Get(ctx, "values", "k")
+		require.NoError(t, err)
+		require.Len(t, object.Values, 1)
+		return object.Values[0]
+	}
+
+	values := rapid.OneOf(
+		rapid.Map(rapid.SliceOf(rapid.Byte()), func(b []byte) string { return string(b) }),
+		rapid.String(),
+		rapid.StringMatching(` ?(-?[1-9][0-9]{0,30}|null|"[a-z]*"|\{"a": ?1\.0\})\n?`),
+	)
+	rapid.Check(t, func(t *rapid.T) {
+		value := values.Draw(t, "value")
+		options := client.Options{
+			ContentType: rapid.SampledFrom([]string{"", "text/csv", "application/octet-stream"}).Draw(t, "type"),
+			TTL:         rapid.SampledFrom([]time.Duration{0, time.Hour, client.NoExpiry}).Draw(t, "TTL"),
+		}
+		_, err := rondo.With(options).Put(ctx, "values", "k", []byte(value))
+		require.NoError(t, err)
+		before := readOnly(t)
+		assert.Equal(t, value, string(before.Data))
+		if options.ContentType != "" {
+			assert.Equal(t, options.ContentType, before.ContentType)
+		}
+
+		_, err = rondo.Update(ctx, "values", "k", func(versions []api.Value) ([]byte, error) { return versions[0].Data, nil })
+		require.NoError(t, err)
+		after := readOnly(t)
+		assert.Equal(t, value, string(after.Data))
+		assert.Equal(t, before.ContentType, after.ContentType)
+		assert.Equal(t, before.Expires, after.Expires)
+	})
 }

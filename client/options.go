@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -25,12 +27,28 @@ func (o *Options) rejectSingleKeyOptions(call, advice string) error {
 	return nil
 }
 
+// rejectAll returns an error if any option is set.
+func (o *Options) rejectAll(call string) error {
+	if *o != (Options{}) {
+		return invalidArgument(call + " does not support Options: use a client without them")
+	}
+	return nil
+}
+
+// checkTTL refuses a negative TTL, which is what time.Until returns for a moment that has passed.
+func checkTTL(name string, ttl time.Duration) error {
+	if ttl < 0 {
+		return invalidArgument(fmt.Sprintf("%s is %v: use at least 1s, or NoExpiry", name, ttl))
+	}
+	return nil
+}
+
 func (o *Options) checkBatch() error {
 	const call = "Batch"
 	if o.IfAbsent || o.IfMatch != "" || o.Context != "" {
 		return o.rejectSingleKeyOptions(call, "set Operation.Context for each key, or use Put, Patch or Delete")
 	}
-	return o.rejectSingleKeyOptions(call, "use Put, Patch or Delete for each key")
+	return cmp.Or(o.rejectSingleKeyOptions(call, "use Put, Patch or Delete for each key"), checkTTL("Options.TTL", o.TTL))
 }
 
 func (o *Options) checkGetAll() error {
@@ -55,8 +73,8 @@ func (o *Options) checkWatch() error {
 func (o *Options) checkLock() error {
 	const call = "Lock"
 	switch {
-	case o.TTL < 0:
-		return invalidArgument("Lock does not support a negative Options.TTL: a lock must expire if its holder dies")
+	case o.TTL < 0, o.TTL == NoExpiry:
+		return unsupportedOptionError(call, "TTL with this value", "use at least 1s; a lock must expire if its holder dies")
 	case o.FullReceipt:
 		return unsupportedOptionError(call, "FullReceipt", "leave it out")
 	}
@@ -88,6 +106,8 @@ func (o *Options) checkTxn(call string) error {
 		return unsupportedOptionError(call, "Sloppy", usesQuorum)
 	case o.FullReceipt:
 		return unsupportedOptionError(call, "FullReceipt", "leave it out")
+	case o.TTL < 0:
+		return checkTTL("Options.TTL", o.TTL)
 	}
 	others := *o
 	others.Once = false // a transaction always has an idempotency key

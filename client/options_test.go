@@ -97,3 +97,23 @@ func TestNegativeLimitIsRefused(t *testing.T) {
 		assert.Error(t, firstError(c.Group(t.Context(), "b", "g/", Range{Limit: -1})), "the group seems to be empty")
 	})
 }
+
+// Each of these would otherwise reach more keys, or last longer, than the caller has meant.
+func TestEmptyAndElapsedValuesAreRefused(t *testing.T) {
+	c := serve(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s was sent", r.URL) })
+	ctx := t.Context()
+	refused := func(_ any, err error) {
+		t.Helper()
+		var e *Error
+		require.ErrorAs(t, err, &e)
+		assert.Equal(t, api.CodeInvalidArgument, e.Code)
+	}
+	refused(c.FindPage(ctx, "b", Query{By: "email", Is: []string{}}, ""))
+	refused(c.DeletePrefix(ctx, "b", ""))
+	refused(c.With(Options{W: "all"}).DeletePrefix(ctx, "b", "a/"))
+	refused(c.ConfigureBucket(ctx, "b", BucketConfig{TTL: -1}))
+	elapsed := c.With(Options{TTL: -1})
+	refused(elapsed.Put(ctx, "b", "k", nil))
+	refused(elapsed.Batch(ctx, "b", []api.Operation{{Key: "k"}}))
+	refused(elapsed.Commit(ctx, []api.TxnOperation{{Action: api.TxnPut, Bucket: "b", Key: "k"}}))
+}

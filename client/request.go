@@ -20,7 +20,7 @@ import (
 	"github.com/rondodb/rondo/internal/deadline"
 )
 
-// Limits of one request.
+// Limits of calls and requests.
 const (
 	defaultTimeout   = 15 * time.Second // if Config.Timeout is 0
 	responseGrace    = 2 * time.Second  // extra time for the node's answer after its own timeout
@@ -31,7 +31,7 @@ const (
 )
 
 // Request is a raw request to the HTTP API. Use it for endpoints that have no method in this
-// package, such as bucket settings and cluster administration.
+// package, such as cluster administration.
 type Request struct {
 	Method string     // "" = GET
 	Path   string     // percent-encoded, from "/v1/…"
@@ -43,7 +43,7 @@ type Request struct {
 	// batch of gets. It may then be sent to several nodes.
 	ReadOnly bool
 	// Each, if set, is called for each line of a streaming response. Only the context then limits
-	// the duration of the request.
+	// the duration of the request. Streams and long polls do not count toward Config.MaxInFlight.
 	Each func(line []byte) error
 
 	txn []api.TxnOperation // the operations in Body, if the request is a transaction
@@ -90,7 +90,7 @@ func (r Request) longPollWait() time.Duration {
 // first definite response wins. A stream fails over only until its headers have arrived.
 //
 // A write tells the node when the client will give up, so that it cannot start much later.
-func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
+func (c *Client) Do(ctx context.Context, r Request, out api.Response) (err error) {
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	if c.about != nil {
 		query := url.Values{"node": c.about}
@@ -101,8 +101,21 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 		_, err := c.streamLines(ctx, r)
 		return err
 	}
+	if wait := r.longPollWait(); wait > 0 {
+		return c.sendRound(ctx, c.timeLimit()+wait, r, out)
+	}
 
-	limited, cancel := deadline.NewContext(ctx, time.Now().Add(c.timeLimit()+r.longPollWait()))
+	until, err := c.admit(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { c.limiters.requests.release(err) }()
+	return c.sendRound(ctx, min(time.Until(until), c.timeLimit()), r, out)
+}
+
+// sendRound makes one round through the nodes within a time limit, and decodes the response like Do.
+func (c *Client) sendRound(ctx context.Context, limit time.Duration, r Request, out api.Response) error {
+	limited, cancel := deadline.NewContext(ctx, time.Now().Add(limit))
 	defer cancel()
 	a, err := c.send(limited, ctx.Done(), r)
 	e, ok := errors.AsType[*Error](err)
@@ -142,14 +155,6 @@ func (c *Client) nodeTimeout(ctx context.Context) time.Duration {
 		return c.timeout
 	}
 	return timeLeft
-}
-
-// timeLimit returns how long a request may take on all nodes together.
-func (c *Client) timeLimit() time.Duration {
-	if c.timeout == 0 {
-		return defaultTimeout
-	}
-	return c.timeout + responseGrace
 }
 
 // streamLines calls r.Each for the lines of the first node that answers. If the stream ends without an

@@ -15,10 +15,15 @@ const maxTries = 10
 var retryBackoff = pacing.Backoff{Initial: 25 * time.Millisecond, Max: time.Second}
 
 // waitToRetry sleeps before the next attempt, with jitter so that conflicting clients spread out.
-// It returns false if ctx ends first.
-func waitToRetry(ctx context.Context, try int, e *Error) bool {
+// It returns false if ctx ends first, and at once if the attempt would be after the deadline.
+func waitToRetry(ctx context.Context, deadline time.Time, try int, e *Error) bool {
+	delay := retryDelay(try, e)
+	return delay < time.Until(deadline) && sleep(ctx, delay)
+}
+
+func retryDelay(try int, e *Error) time.Duration {
 	limit := retryBackoff.Delay(try+1, 0)
-	return sleep(ctx, max(limit/2+rand.N(limit/2), e.RetryAfter))
+	return max(limit/2+rand.N(limit/2), e.RetryAfter)
 }
 
 // sleep waits for d. It returns false if ctx ends first.

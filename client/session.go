@@ -1,11 +1,16 @@
 package client
 
-import "sync"
+import (
+	"maps"
+	"strings"
+	"sync"
+)
 
 // Session returns a client that carries causal contexts from request to request, and shares the
 // connections. It provides read-your-writes and monotonic reads for each key, on any node and at
 // any level. Its writes replace the versions that it has seen, and concurrent writes by others
-// become siblings. Listings are not part of the session.
+// become siblings. In a linearizable bucket, a put or delete of a key that has changed since fails
+// instead; see IsPreconditionFailed. Patches have no such condition. Listings are not part of the session.
 //
 // Requests for the same key must not overlap. A session keeps a few hundred bytes per key, so
 // create one for each user or task.
@@ -31,26 +36,45 @@ func (s *session) context(path string) string {
 	return s.contexts[path]
 }
 
-// remember stores the context of a response. NoContext does not replace an earlier one, which
-// covers more.
+// contextForPatch is like context, but returns none that would be a condition. A patch applies to
+// whatever the value is.
+func (s *session) contextForPatch(path string) string {
+	context := s.context(path)
+	if context == NoContext || isRevision(context) {
+		return ""
+	}
+	return context
+}
+
+// remember stores the context of a response. NoContext does not replace an earlier causal context, which
+// covers more. It does replace a revision, because a linearizable key is never stale.
 func (s *session) remember(path, context string) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if context != NoContext || s.contexts[path] == "" {
+	earlier := s.contexts[path]
+	if context != NoContext || earlier == "" || isRevision(earlier) {
 		s.contexts[path] = context
 	}
 }
 
-// replace stores the context from a transaction. There, NoContext also stands for a deleted key, so
-// it does replace an earlier revision.
-func (s *session) replace(path, context string) {
+// rememberAbsence is remember for a key that was deleted or not found. The revision of a tombstone would
+// stop matching once that is garbage collected.
+func (s *session) rememberAbsence(path, context string) {
+	if isRevision(context) {
+		context = NoContext
+	}
+	s.remember(path, context)
+}
+
+// forget removes the contexts of all keys whose path begins with prefix.
+func (s *session) forget(prefix string) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.contexts[path] = context
+	maps.DeleteFunc(s.contexts, func(path, _ string) bool { return strings.HasPrefix(path, prefix) })
 }

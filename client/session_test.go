@@ -80,6 +80,20 @@ func TestSessionWithoutKey(t *testing.T) {
 	}
 }
 
+// The revision of a tombstone stops matching when that is garbage collected.
+func TestSessionForgetsRevisionOfAbsentKey(t *testing.T) {
+	for name, absence := range map[string]http.HandlerFunc{
+		"tombstone": respond(404, `{"code":"key_not_found","context":"8"}`),
+		"collected": respond(404, `{"code":"key_not_found","context":"none"}`),
+	} {
+		s := serve(t, absence).Session()
+		s.session.remember(pathOf("b", "k"), "7")
+		_, err := s.Get(t.Context(), "b", "k")
+		require.NoError(t, err)
+		assert.Equal(t, NoContext, s.session.context(pathOf("b", "k")), name)
+	}
+}
+
 // Every kind of batch operation uses and updates its session's contexts.
 func TestSessionWithBatches(t *testing.T) {
 	var sent []string

@@ -22,8 +22,8 @@ import (
 // the result together with ErrResultExpired.
 //
 // Options.TTL and Options.ContentType are defaults for operations that do not set them. In a
-// session, writes without a context use the session's. Commit refuses consistency levels other than
-// "quorum", and the options Sloppy, FullReceipt, IfAbsent, IfMatch and Context.
+// session, puts and deletes without a context use the session's. Commit refuses consistency levels
+// other than "quorum", and the options Sloppy, FullReceipt, IfAbsent, IfMatch and Context.
 func (c *Client) Commit(ctx context.Context, operations []api.TxnOperation) (*api.TxnResult, error) {
 	if err := c.options.checkTxn("Commit"); err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func (c *Client) Commit(ctx context.Context, operations []api.TxnOperation) (*ap
 	for i, o := range operations {
 		wantsValues = wantsValues || o.Action == api.TxnGet
 		if condition := result.Results[i].Context; condition != "" {
-			c.session.replace(pathOf(o.Bucket, string(o.Key)), condition)
+			c.session.remember(pathOf(o.Bucket, string(o.Key)), condition)
 		}
 	}
 	if result.Replayed && wantsValues {
@@ -74,12 +74,14 @@ func (c *Client) newTxnRequest(operations []api.TxnOperation) Request {
 			continue
 		}
 		r.ReadOnly = false
-		o.Context = cmp.Or(o.Context, c.session.context(pathOf(o.Bucket, string(o.Key))))
+		if o.Action != api.TxnPatch {
+			o.Context = cmp.Or(o.Context, c.session.context(pathOf(o.Bucket, string(o.Key))))
+		}
 		if o.Action == api.TxnPut {
 			o.Value.ContentType = cmp.Or(o.Value.ContentType, c.options.ContentType)
 		}
-		if o.Action != api.TxnDelete && c.options.TTL != 0 {
-			o.TTL = cmp.Or(o.TTL, max(c.options.TTL, 0).String())
+		if o.Action != api.TxnDelete {
+			o.TTL = cmp.Or(o.TTL, encodeTTL(c.options.TTL))
 		}
 	}
 	if c.options.ReturnValue {
@@ -111,8 +113,8 @@ func replayedResults(operations []api.TxnOperation, revision string) []api.TxnOp
 // Transact performs a read-modify-write of several keys in linearizable buckets. It reads the keys
 // in one transaction, so f always sees a consistent state. It then commits f's writes, on the
 // condition that none of the keys has changed. After a conflict, it reads the keys and calls f again
-// until ctx ends, so f must have no other side effects. If f returns an error, nothing is written,
-// and Transact returns that error.
+// until the time limit, so f must have no other side effects. If f returns an error, nothing is
+// written, and Transact returns that error.
 //
 // After an error with the outcome api.Unknown, all of the writes or none may have been applied.
 // Transact never calls f again in that case, because its change could be applied twice.
@@ -122,6 +124,7 @@ func (c *Client) Transact(ctx context.Context, keys []api.BucketKey, f func(*Txn
 	if err := c.options.checkTransact(); err != nil {
 		return err
 	}
+	c = c.beginCall(ctx)
 	for try := 1; ; try++ {
 		txn, err := c.beginTxn(ctx, keys)
 		if err != nil {
@@ -137,7 +140,7 @@ func (c *Client) Transact(ctx context.Context, keys []api.BucketKey, f func(*Txn
 
 		_, err = c.Commit(ctx, txn.operations)
 		e, ok := errors.AsType[*Error](err)
-		if !ok || !txn.isConflict(e) || !waitToRetry(ctx, try, e) {
+		if !ok || !txn.isConflict(e) || !waitToRetry(ctx, c.call.deadline, try, e) {
 			return err
 		}
 	}
@@ -164,7 +167,7 @@ func (c *Client) beginTxn(ctx context.Context, keys []api.BucketKey) (*Txn, erro
 			return nil, err
 		}
 		e.Outcome = api.NotApplied // to the caller, this is a failed write
-		if !IsTemporary(err) || try == maxTries || !waitToRetry(ctx, try, e) {
+		if !IsTemporary(err) || try == maxTries || !waitToRetry(ctx, c.call.deadline, try, e) {
 			return nil, err
 		}
 	}

@@ -1,8 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -12,12 +15,16 @@ import (
 // writes become siblings, until the key is merged again. In a linearizable bucket, Update is a
 // compare-and-set loop instead: after a conflict, it reads the key and calls merge again.
 //
+// The result keeps the content type and the expiry that were read, unless Options.ContentType or
+// Options.TTL is set. Of siblings, those are the type of the newest, and the latest expiry.
+//
 // Update retries a few times if the write was certainly not applied. It never retries after the
 // outcome api.Unknown, because merge could then apply its change twice.
 func (c *Client) Update(ctx context.Context, bucket, key string, merge func(versions []api.Value) ([]byte, error)) (*api.Object, error) {
 	if err := c.options.checkUpdate(); err != nil {
 		return nil, err
 	}
+	c = c.beginCall(ctx)
 	for try := 1; ; try++ {
 		object, err := c.Get(ctx, bucket, key)
 		if err == nil {
@@ -26,9 +33,7 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 			if err != nil {
 				return nil, err
 			}
-			options := c.options
-			options.Context = object.Context
-			object, err = c.With(options).Put(ctx, bucket, key, value)
+			object, err = c.replace(ctx, bucket, key, object, value)
 		}
 
 		var e *Error
@@ -42,8 +47,29 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 		} else if !isRetryable || try == maxTries {
 			return object, err
 		}
-		if !waitToRetry(ctx, try, e) {
+		if !waitToRetry(ctx, c.call.deadline, try, e) {
 			return nil, err
 		}
 	}
+}
+
+// replace writes a value in place of the versions that were read, with their type and expiry.
+func (c *Client) replace(ctx context.Context, bucket, key string, read *api.Object, value []byte) (*api.Object, error) {
+	options := c.options
+	options.Context = read.Context
+	if len(read.Values) == 0 {
+		return c.With(options).Put(ctx, bucket, key, value)
+	}
+
+	options.ContentType = cmp.Or(options.ContentType, read.Values[0].ContentType)
+	if slices.ContainsFunc(read.Values, func(v api.Value) bool { return v.Expires.IsZero() }) {
+		options.TTL = cmp.Or(options.TTL, NoExpiry)
+	}
+	writer := c.With(options)
+	r := writer.newPutRequest(bucket, key, value)
+	if options.TTL == 0 {
+		latest := slices.MaxFunc(read.Values, func(a, b api.Value) int { return a.Expires.Compare(b.Expires) })
+		r.Query.Set("expires", latest.Expires.UTC().Format(time.RFC3339Nano))
+	}
+	return writer.sendKeyRequest(ctx, r)
 }

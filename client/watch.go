@@ -11,6 +11,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -34,6 +35,12 @@ const watchIdleTimeout = 22 * time.Second
 // authorized. Of the read options, it honors only R, which must be "local", "quorum", "each" or
 // "all".
 func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*api.Object, error] {
+	return c.WatchWithReady(ctx, bucket, prefix, func() {})
+}
+
+// WatchWithReady is like Watch, and calls ready once the loop has received all existing keys, even if
+// there are none. It does so only once, on the goroutine of the loop.
+func (c *Client) WatchWithReady(ctx context.Context, bucket, prefix string, ready func()) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
 		if err := c.options.checkWatch(); err != nil {
 			yield(nil, err)
@@ -44,6 +51,7 @@ func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*ap
 			bucket: bucket,
 			prefix: prefix,
 			yield:  yield,
+			ready:  sync.OnceFunc(ready),
 			known:  map[api.Key]uint64{},
 			seed:   maphash.MakeSeed(),
 		}
@@ -95,6 +103,7 @@ type watcher struct {
 	bucket string
 	prefix string
 	yield  func(*api.Object, error) bool
+	ready  func() // is called whenever all keys have been yielded
 
 	known       map[api.Key]uint64 // for each existing key, a hash of the state that was yielded last
 	seed        maphash.Seed
@@ -131,6 +140,7 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 					w.received = false
 					return err
 				}
+				w.ready()
 			}
 			w.resumeToken = cmp.Or(event.ResumeToken, w.resumeToken)
 			if event.Key == "" {

@@ -172,7 +172,7 @@ func (a *apiTest) createBucket(name, settings string) {
 // client returns a Go client that knows all nodes.
 func (a *apiTest) client() *client.Client {
 	urls, _ := a.s.urls()
-	c, err := client.New(client.Config{Nodes: urls, Dial: a.s.dialFromClients, Connections: 300})
+	c, err := client.New(client.Config{Nodes: urls, Dial: a.s.dialFromClients, MaxInFlight: 300})
 	require.NoError(a.t, err)
 	a.s.onClose = append(a.s.onClose, c.Close)
 	return c

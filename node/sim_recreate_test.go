@@ -116,7 +116,7 @@ func (s *simulation) dropAndCreate(clients []*client.Client, run uint64) {
 	time.Sleep(time.Duration(500+random.IntN(1000)) * time.Millisecond)
 
 	begin := time.Now()
-	err := admin.DropBucket(ctx, pick(random, clients...), recreatedBucket)
+	err := pick(random, clients...).DropBucket(ctx, recreatedBucket)
 	var e *client.Error
 	s.recreations.mu.Lock()
 	switch {

@@ -51,16 +51,6 @@ func ResetBucket(ctx context.Context, c *client.Client, bucket string) error {
 	return c.Do(ctx, request, nil)
 }
 
-// DropBucket removes a bucket with its keys and settings.
-func DropBucket(ctx context.Context, c *client.Client, bucket string) error {
-	request := client.Request{
-		Method: http.MethodDelete,
-		Path:   bucketsPath + "/" + url.PathEscape(bucket),
-		Query:  url.Values{"drop": {"true"}},
-	}
-	return c.Do(ctx, request, nil)
-}
-
 // ListPage returns one page of a bucket's keys. T is api.Key, or api.Object if the query has
 // values=true.
 func ListPage[T any](ctx context.Context, c *client.Client, bucket string, query url.Values) (*api.Page[T], error) {

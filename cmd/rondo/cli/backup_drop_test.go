@@ -41,11 +41,11 @@ func TestBackupOfDroppedBuckets(t *testing.T) {
 	recreateAt := func(path string) string {
 		merge := api.DefaultBucket
 		merge.Resolve = "merge"
-		require.NoError(t, admin.DropBucket(t.Context(), c, "b"))
+		require.NoError(t, c.DropBucket(t.Context(), "b"))
 		_, err := admin.SetBucket(t.Context(), c, "b", merge)
 		require.NoError(t, err)
 		recreate := sync.OnceFunc(func() {
-			assert.NoError(t, admin.DropBucket(t.Context(), c, "b"))
+			assert.NoError(t, c.DropBucket(t.Context(), "b"))
 			put("b", "k", "not JSON", client.Options{})
 		})
 		proxy := httputil.NewSingleHostReverseProxy(node)

@@ -129,7 +129,7 @@ func TestKeyWithoutTTLKeepsNoTTL(t *testing.T) {
 	place := "file://" + filepath.ToSlash(t.TempDir())
 	run(shell.ExitOK, "", "buckets", "set", "b", "--ttl", "48h")
 	run(shell.ExitOK, "", "buckets", "set", "imported", "--ttl", "48h")
-	put("b", "k", "1", client.Options{TTL: -1})
+	put("b", "k", "1", client.Options{TTL: client.NoExpiry})
 	run(shell.ExitOK, "", "backup", place)
 	run(shell.ExitOK, "", "copy", "b", "copied")
 	file := filepath.Join(t.TempDir(), "lines")

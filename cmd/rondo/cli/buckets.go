@@ -361,7 +361,7 @@ func newBucketDropCommand(s *shell.Session) *cobra.Command {
 			}
 		}
 
-		if err := admin.DropBucket(cmd.Context(), c, name); err != nil {
+		if err := c.DropBucket(cmd.Context(), name); err != nil {
 			return err
 		}
 		return s.Print(fmt.Sprintf("Dropped %s. The nodes free its disk space in the background.\n", name))

@@ -102,7 +102,7 @@ func (f *keyFlags) parseRequest(keyArg string) (key string, options client.Optio
 		if ttl < 0 {
 			return "", options, shell.UsageError(errors.New("--ttl: must not be negative; 0 means no expiry"))
 		}
-		options.TTL = cmp.Or(ttl, -1) // the client expresses "no expiry" as a negative TTL
+		options.TTL = cmp.Or(ttl, client.NoExpiry)
 	}
 	return key, options, nil
 }

@@ -180,7 +180,7 @@ func (c *proxiedCluster) testSizes() {
 		_, err = plain.do(http.MethodGet, "/livez?"+strings.Repeat("x", 30<<10), "")
 		p.must(err)
 	}
-	c.must(admin.DropBucket(c.t.Context(), c.direct, "large"))
+	c.must(c.direct.DropBucket(c.t.Context(), "large"))
 }
 
 // A DynamoDB signature, which covers the host name and the port, stays valid.

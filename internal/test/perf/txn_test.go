@@ -24,7 +24,7 @@ func TestTransactions(t *testing.T) {
 	connect(t, nodes[0])("PUT", "/v1/buckets/b", `{"consistency":"linearizable"}`)
 	var clients []*client.Client
 	for _, p := range nodes {
-		c, err := client.New(client.Config{Nodes: []string{p.URL()}, Connections: itemClients, DisablePipelining: true})
+		c, err := client.New(client.Config{Nodes: []string{p.URL()}, MaxInFlight: itemClients, DisablePipelining: true})
 		require.NoError(t, err)
 		defer c.Close()
 		clients = append(clients, c)

@@ -73,11 +73,11 @@ func (c *rondoCluster) createClients(system string, threads int) (err error) {
 	for _, p := range c.processes {
 		urls = append(urls, p.URL())
 	}
-	c.db.client, err = client.New(client.Config{Nodes: urls, Connections: threads, DisablePipelining: system == systemHTTP})
+	c.db.client, err = client.New(client.Config{Nodes: urls, MaxInFlight: threads, DisablePipelining: system == systemHTTP})
 	if err != nil {
 		return err
 	}
-	c.plainHTTP.client, err = client.New(client.Config{Nodes: urls, Connections: threads, DisablePipelining: true})
+	c.plainHTTP.client, err = client.New(client.Config{Nodes: urls, MaxInFlight: threads, DisablePipelining: true})
 	if err != nil {
 		return err
 	}

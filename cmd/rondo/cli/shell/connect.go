@@ -66,7 +66,7 @@ func (s *Session) Dial(connections int, nodes ...Node) (*client.Client, error) {
 		return nil, err
 	}
 	config.Timeout = s.Timeout
-	config.Connections = connections
+	config.MaxInFlight = max(connections, client.DefaultMaxInFlight)
 	config.UserAgent = "rondo-cli"
 	config.Dial = s.DialContext
 	c, err := client.New(config)

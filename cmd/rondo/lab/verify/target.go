@@ -41,7 +41,7 @@ func newTarget(c *Config, i int) (*target, error) {
 	config := c.Client
 	config.Nodes = []string{c.Nodes[i]}
 	config.Timeout = c.Timeout
-	config.Connections = c.Clients + 4
+	config.MaxInFlight = c.Clients + client.DefaultMaxInFlight // a wait in the client would distort the history
 	config.UserAgent = "rondo-verify"
 	config.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)

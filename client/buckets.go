@@ -1,0 +1,121 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+)
+
+const bucketsPath = "/v1/buckets/"
+
+// BucketConfig holds changes to the settings of a bucket, which api.Bucket describes. A zero field leaves
+// its setting as it is.
+type BucketConfig struct {
+	N           int           `json:"n,omitzero"`
+	R           api.Level     `json:"r,omitzero"`
+	W           api.Level     `json:"w,omitzero"`
+	DW          api.Level     `json:"dw,omitzero"`
+	Sloppy      *bool         `json:"sloppy,omitzero"`
+	Resolve     string        `json:"resolve,omitzero"`     // "siblings", "lww" or "merge"
+	Consistency string        `json:"consistency,omitzero"` // api.Linearizable
+	TTL         time.Duration `json:"-"`                    // at least 1 s, or NoExpiry
+	Group       string        `json:"group,omitzero"`
+	Index       []string      `json:"index,omitzero"` // replaces all indexes; an empty slice removes them
+	Backup      *bool         `json:"backup,omitzero"`
+}
+
+// ConfigureBucket changes the settings of a bucket, and returns all of them. It needs the manage grant.
+// Repeating it changes nothing, so an application can call it whenever it starts.
+//
+// N, Group, Consistency and Resolve "merge" must be set before the first write to the bucket.
+// ConfigureBucket, DropBucket and DeletePrefix refuse all Options.
+func (c *Client) ConfigureBucket(ctx context.Context, bucket string, config BucketConfig) (*api.BucketSettings, error) {
+	if err := cmp.Or(c.options.rejectAll("ConfigureBucket"), checkTTL("BucketConfig.TTL", config.TTL)); err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(struct {
+		BucketConfig
+		TTL string `json:"ttl,omitzero"`
+	}{config, encodeTTL(config.TTL)})
+	if err != nil {
+		return nil, invalidArgument(fmt.Sprintf("encode the settings: %v", err))
+	}
+
+	r := Request{Method: http.MethodPatch, Path: bucketsPath + url.PathEscape(bucket), Timed: true, Body: body}
+	settings := &api.BucketSettings{}
+	if err := c.Do(ctx, r, settings); err != nil {
+		return nil, err
+	}
+	return settings, nil
+}
+
+// DropBucket permanently removes a bucket with its keys and settings. It needs the manage grant. Dropping
+// a bucket that was never used is not an error.
+func (c *Client) DropBucket(ctx context.Context, bucket string) error {
+	if err := c.options.rejectAll("DropBucket"); err != nil {
+		return err
+	}
+	r := Request{
+		Method: http.MethodDelete,
+		Path:   bucketsPath + url.PathEscape(bucket),
+		Query:  url.Values{"drop": {"true"}},
+		Timed:  true,
+	}
+	if err := c.Do(ctx, r, nil); err != nil {
+		return err
+	}
+	c.session.forget(pathOf(bucket, "")) // nodes reject the contexts of a dropped bucket
+	return nil
+}
+
+// DeletePrefix deletes all keys that begin with prefix, which must not be empty, and returns their number.
+// It is not atomic: after an error with the outcome api.Unknown, call it again to delete the rest.
+//
+// Unless Config.Timeout or the context limits it, it continues for as long as it makes progress.
+func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (deleted int64, err error) {
+	if err := c.options.rejectAll("DeletePrefix"); err != nil {
+		return 0, err
+	}
+	if prefix == "" {
+		return 0, invalidArgument("the prefix is empty: to delete all keys, use DropBucket")
+	}
+	c = c.beginCall(ctx)
+	deadline, err := c.admit(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { c.limiters.requests.release(err) }()
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(time.Until(deadline), func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
+
+	var progress api.BulkDeleteProgress
+	_, err = c.streamLines(ctx, Request{
+		Method: http.MethodDelete,
+		Path:   keysPath + url.PathEscape(bucket),
+		Query:  url.Values{"prefix": {prefix}},
+		Each: func(line []byte) error {
+			if c.call.hasDefaultLimit {
+				timeout.Reset(defaultTimeout)
+			}
+			return json.Unmarshal(line, &progress)
+		},
+	})
+	if _, isRequestError := errors.AsType[*Error](err); isRequestError {
+		return progress.Deleted, err
+	}
+	if !progress.OK {
+		cause := cmp.Or(err, errors.New(cmp.Or(progress.Error, "the response has ended early")))
+		return progress.Deleted, &Error{Problem: api.Problem{Code: CodeIncomplete, Outcome: api.Unknown}, Err: cause}
+	}
+	return progress.Deleted, nil
+}

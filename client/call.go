@@ -1,0 +1,48 @@
+package client
+
+import (
+	"context"
+	"time"
+)
+
+// call is one call of the application, with all its requests and retries. It is used by one goroutine.
+type call struct {
+	deadline        time.Time
+	hasDefaultLimit bool // neither Config.Timeout nor the context has set the deadline
+	hasStarted      bool // it has had a slot of a limiter
+}
+
+// newCall starts the time limit of a call.
+func (c *Client) newCall(ctx context.Context) call {
+	if deadline, ok := ctx.Deadline(); ok && c.timeout == 0 {
+		return call{deadline: deadline}
+	}
+	return call{deadline: time.Now().Add(c.timeLimit()), hasDefaultLimit: c.timeout == 0}
+}
+
+// beginCall returns a client whose requests all belong to one new call.
+func (c *Client) beginCall(ctx context.Context) *Client {
+	other := *c
+	other.call = new(c.newCall(ctx))
+	return &other
+}
+
+// admit waits until the client may have another request in flight, and returns the deadline of its call.
+// Unless it fails, the caller must release the slot of limiters.requests.
+func (c *Client) admit(ctx context.Context) (deadline time.Time, err error) {
+	current := c.call
+	if current == nil {
+		current = new(c.newCall(ctx))
+	}
+	err = c.limiters.requests.acquire(ctx, current)
+	return current.deadline, err
+}
+
+// timeLimit returns how long a call may take, unless its context says otherwise. No round through the
+// nodes takes longer.
+func (c *Client) timeLimit() time.Duration {
+	if c.timeout == 0 {
+		return defaultTimeout
+	}
+	return c.timeout + responseGrace
+}

@@ -1,0 +1,155 @@
+package client
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// withOneSlot returns a client that has one request in flight at a time.
+func withOneSlot(t *testing.T, handler http.HandlerFunc) *Client {
+	c := cluster(t, handler)
+	c.limiters = newLimiters(1)
+	return c
+}
+
+// burst makes concurrent puts, and returns their errors.
+func burst(ctx context.Context, c *Client, calls int) []error {
+	errs := make([]error, calls)
+	var running sync.WaitGroup
+	for i := range errs {
+		running.Go(func() { errs[i] = put(ctx, c) })
+	}
+	running.Wait()
+	return errs
+}
+
+func TestMovingQueueDoesNotUseUpTheDefaultLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const calls = 40
+		c := withOneSlot(t, after(time.Second, respond(200, `{}`)))
+		began := time.Now()
+		for _, err := range burst(t.Context(), c, calls) {
+			assert.NoError(t, err)
+		}
+		assert.Equal(t, calls*time.Second, time.Since(began), "the requests must not overlap")
+	})
+}
+
+func TestTimeoutIncludesTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := withOneSlot(t, after(700*time.Millisecond, respond(200, `{}`)))
+		c.timeout = time.Second
+		began := time.Now()
+		burst(t.Context(), c, 40)
+		assert.Equal(t, c.timeout+responseGrace, time.Since(began))
+	})
+}
+
+func TestCallThatNeverLeftTheQueueIsNotApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := withOneSlot(t, respond(200, `{}`))
+		require.True(t, c.limiters.requests.tryAcquire())
+		began := time.Now()
+		var e *Error
+		require.ErrorAs(t, put(t.Context(), c), &e)
+		assert.Equal(t, CodeNotSent, e.Code)
+		assert.Equal(t, api.NotApplied, e.Outcome)
+		assert.Equal(t, defaultTimeout, time.Since(began))
+
+		c.limiters.requests.release(nil)
+		assert.NoError(t, put(t.Context(), c), "the slot must not go to the call that has left")
+	})
+}
+
+func TestUpdateHoldsNoSlotWhileItsFunctionRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := withOneSlot(t, respond(200, `{}`))
+		_, err := c.Update(t.Context(), "b", "k", func([]api.Value) ([]byte, error) {
+			return nil, put(t.Context(), c)
+		})
+		assert.NoError(t, err)
+	})
+}
+
+func TestStartedCallsGoFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reads, readsBeforeWrite atomic.Int64
+		c := withOneSlot(t, after(10*time.Millisecond, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				reads.Add(1)
+			} else {
+				readsBeforeWrite.CompareAndSwap(0, reads.Load())
+			}
+			io.WriteString(w, `{}`)
+		}))
+		var running sync.WaitGroup
+		for range 10 {
+			running.Go(func() {
+				_, err := c.Update(t.Context(), "b", "k", func([]api.Value) ([]byte, error) { return nil, nil })
+				assert.NoError(t, err)
+			})
+		}
+		running.Wait()
+		assert.EqualValues(t, 2, readsBeforeWrite.Load())
+	})
+}
+
+func TestFullQueueDoesNotCostALock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := withOneSlot(t, newRegister().ServeHTTP)
+		lock, err := c.Lock(t.Context(), "locks", "report", nil)
+		require.NoError(t, err)
+		require.True(t, c.limiters.requests.tryAcquire())
+		time.Sleep(2 * defaultLease)
+		assert.NoError(t, lock.Unlock())
+	})
+}
+
+func TestTimeoutCoversAllRetries(t *testing.T) {
+	conflict := func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			io.WriteString(w, `{"context":"7"}`)
+			return
+		}
+		respond(412, `{"code":"precondition_failed","outcome":"not_applied"}`)(w, r)
+	}
+	update := func(ctx context.Context, c *Client) error {
+		_, err := c.Update(ctx, "b", "k", func([]api.Value) ([]byte, error) { return nil, nil })
+		return err
+	}
+	transact := func(ctx context.Context, c *Client) error {
+		return c.Transact(ctx, []api.BucketKey{{Bucket: "b", Key: "k"}}, func(*Txn) error { return nil })
+	}
+	putOnce := func(ctx context.Context, c *Client) error { return put(ctx, c.With(Options{Once: true})) }
+	for name, test := range map[string]struct {
+		node    http.HandlerFunc
+		call    func(context.Context, *Client) error
+		outcome api.Outcome
+	}{
+		"update":             {hang, update, api.NotApplied},
+		"endless conflicts":  {conflict, update, api.NotApplied},
+		"transaction":        {hang, transact, api.NotApplied},
+		"an idempotency key": {hang, putOnce, api.Unknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := cluster(t, test.node)
+				c.timeout = time.Second
+				began := time.Now()
+				assert.Equal(t, test.outcome, outcomeOf(test.call(t.Context(), c)))
+				assert.LessOrEqual(t, time.Since(began), c.timeout+responseGrace)
+			})
+		})
+	}
+}
