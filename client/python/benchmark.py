@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 import httpx
 
-import rondo
+import rondodb
 
 ROUNDS = 9
 CALLS = 40
@@ -33,7 +33,7 @@ async def cpu_per_call(call: Callable[[], object]) -> float:
 
 
 async def compare(
-    node: str, db: rondo.Client | rondo.AsyncClient, http: httpx.Client | httpx.AsyncClient
+    node: str, db: rondodb.Client | rondodb.AsyncClient, http: httpx.Client | httpx.AsyncClient
 ) -> None:
     url = f"{node}/v1/kv/benchmark"
     keys = [str(i) for i in range(20)]
@@ -41,11 +41,11 @@ async def compare(
         "put": (lambda: db.put("benchmark", "k", VALUE), lambda: http.put(f"{url}/k", json=VALUE)),
         "get": (lambda: db.get("benchmark", "k"), lambda: http.get(f"{url}/k")),
         "20 puts": (
-            lambda: db.batch("benchmark", [rondo.Put(key, VALUE) for key in keys]),
+            lambda: db.batch("benchmark", [rondodb.Put(key, VALUE) for key in keys]),
             lambda: http.post(url, json=[{"put": key, "value": VALUE} for key in keys]),
         ),
         "20 gets": (
-            lambda: db.batch("benchmark", [rondo.Get(key) for key in keys]),
+            lambda: db.batch("benchmark", [rondodb.Get(key) for key in keys]),
             lambda: http.post(url, json=[{"get": key} for key in keys]),
         ),
     }
@@ -58,10 +58,10 @@ async def compare(
 
 async def main(node: str = "http://127.0.0.1:7070") -> None:
     print("httpx", httpx.__version__)
-    with rondo.Client(node) as db, httpx.Client(trust_env=False) as http:
+    with rondodb.Client(node) as db, httpx.Client(trust_env=False) as http:
         await compare(node, db, http)
     async with (
-        rondo.AsyncClient(node) as async_db,
+        rondodb.AsyncClient(node) as async_db,
         httpx.AsyncClient(trust_env=False) as async_http,
     ):
         await compare(node, async_db, async_http)

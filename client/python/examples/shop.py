@@ -6,7 +6,7 @@ The buckets "orders" and "sales" must be linearizable.
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-import rondo
+import rondodb
 
 nodes, shop, orders = sys.argv[1:]
 
@@ -16,11 +16,11 @@ def buy(order: int) -> None:
         try:
             db.update("wishes", shop, lambda wishes: sorted({order}.union(*wishes.values)))
             break
-        except rondo.OutcomeUnknownError:
+        except rondodb.OutcomeUnknownError:
             continue  # adding to a set twice does no harm
     db.put("orders", f"{shop}/{order}", {"item": "tea"}, if_absent=True)
     db.patch("sales", shop, {"sold": {"$add": 1}}, once=True)
 
 
-with rondo.Client(nodes) as db, ThreadPoolExecutor(4) as customers:
+with rondodb.Client(nodes, timeout=60) as db, ThreadPoolExecutor(4) as customers:
     list(customers.map(buy, range(int(orders))))

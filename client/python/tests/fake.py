@@ -1,6 +1,7 @@
 """Scripted nodes in virtual time. The conformance suite covers real ones."""
 
 import json
+import math
 import ssl
 import unittest
 from typing import Any
@@ -8,8 +9,8 @@ from unittest import mock
 
 import httpx
 
-import rondo
-from rondo._runtime import BlockingRuntime, Connection
+import rondodb
+from rondodb._runtime import BlockingRuntime, Connection
 
 # What a node does with a request. A float is a success after that many seconds.
 Step = httpx.Response | Exception | float
@@ -20,7 +21,7 @@ SILENT = float("inf")
 
 
 def ok(**fields: object) -> httpx.Response:
-    return httpx.Response(200, json={"context": "7"} | fields)
+    return httpx.Response(200, text=json.dumps({"context": "7"} | fields, separators=(",", ":")))
 
 
 def problem(status: int, code: str, detail: str = "", **headers: str) -> httpx.Response:
@@ -36,14 +37,14 @@ class FakeRuntime(BlockingRuntime):
         self.connections = 0
         self.body = b""
 
-    def connection(self, tls: ssl.SSLContext) -> Connection:
+    def connection(self, tls: ssl.SSLContext, clean_up: object) -> Connection:
         self.connections += 1
         return self
 
     async def sleep(self, seconds: float) -> None:
         self.now += seconds
 
-    async def send(self, request: httpx.Request) -> httpx.Response:
+    async def send(self, request: httpx.Request, deadline: float) -> httpx.Response:
         self.requests.append(request)
         step = self.script.pop(0)
         if isinstance(step, float):
@@ -55,12 +56,15 @@ class FakeRuntime(BlockingRuntime):
         self.body = step.content
         return step
 
-    async def read(self) -> bytes:
+    async def read(self, deadline: float = math.inf) -> bytes:
         body = self.body
         self.body = b""
         return body
 
-    async def close(self) -> None:
+    def interrupt(self) -> None:
+        pass
+
+    def close(self) -> None:
         pass
 
 
@@ -69,11 +73,11 @@ class ScriptedTest(unittest.TestCase):
 
     def setUp(self) -> None:
         self.fake = FakeRuntime()
-        self.enterContext(mock.patch("rondo._blocking._Core._runtime", self.fake))
+        self.enterContext(mock.patch("rondodb._blocking._Core._runtime", self.fake))
         self.enterContext(mock.patch("time.monotonic", lambda: self.fake.now))
         self.enterContext(mock.patch("time.time", lambda: 86400 + self.fake.now))
         self.enterContext(mock.patch("random.choice", lambda nodes: nodes[0]))
-        self.db = rondo.Client("a,b,c")
+        self.db = rondodb.Client("a,b,c")
 
     def tearDown(self) -> None:
         self.assertEqual(self.fake.script, [])

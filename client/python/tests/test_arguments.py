@@ -1,53 +1,84 @@
+import inspect
+import math
 import ssl
 from collections.abc import Callable
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, assert_type
+from unittest import mock
 
 import httpx
 
-import rondo
+import rondodb
 
 from .fake import ScriptedTest, ok
 
 if TYPE_CHECKING:
     # The blocking methods keep their signatures: mypy reports an "ignore" that is not needed.
-    assert_type(rondo.Client().get("b", "k", r="all"), rondo.Object)
-    assert_type(next(rondo.Client().list("b")), str)
-    rondo.Client().get("b", "k", r="most")  # type: ignore[arg-type]
+    assert_type(rondodb.Client().get("b", "k", r="all"), rondodb.Entry)
+    assert_type(next(rondodb.Client().list("b")), str)
+    rondodb.Client().get("b", "k", r="most")  # type: ignore[arg-type]
 
 
 class ArgumentTest(ScriptedTest):
     def test_refused_without_a_request(self) -> None:
+        unset: Any = None
         calls: list[Callable[[], object]] = [
-            lambda: rondo.Client([]),
-            lambda: rondo.Client("a:port"),
-            lambda: rondo.Client("http://ann:secret@a"),
-            lambda: rondo.Client("a", user="ann", password="secret"),
-            lambda: rondo.Client(user="ann"),
-            lambda: rondo.Client(user="ann", password="secret\n"),
-            lambda: rondo.Client(timeout=0),
+            lambda: rondodb.Client([]),
+            lambda: rondodb.Client("a:port"),
+            lambda: rondodb.Client("http://ann:secret@a"),
+            lambda: rondodb.Client("a", user="ann", password="secret"),
+            lambda: rondodb.Client(user="ann"),
+            lambda: rondodb.Client(user="ann", password="secret\n"),
+            lambda: rondodb.Client("a", password="secret"),
+            lambda: rondodb.Client(password=""),
+            lambda: rondodb.Client(timeout=0),
+            lambda: rondodb.Client(max_in_flight=0),
+            lambda: rondodb.Client(ca_file=__file__),
             lambda: self.db.get("..", "k"),
             lambda: self.db.get("b", ""),
             lambda: self.db.put("b", "k", 1, if_match=""),
+            lambda: self.db.put("b", "k", 1, if_match=unset),
+            lambda: self.db.delete("b", "k", context=unset),
+            lambda: self.db.batch("b", [rondodb.Delete("k", context=unset)]),
+            lambda: self.db.commit([("b", rondodb.Check("k", unset))]),
+            lambda: self.db.put("b", "k", 1, ttl=0),
+            lambda: self.db.find_page("b", "email", unset),
+            lambda: self.db.delete_prefix("b", ""),
+            lambda: self.enterContext(self.db.lock("b", "k", ttl=math.inf)),
             lambda: self.db.put("b", "k", 1, context="a\r\nb"),
             lambda: self.db.put("b", "k", {}, content_type="text/plain"),
         ]
         for i, call in enumerate(calls):
             with self.subTest(i):
-                self.assertRaises(rondo.InvalidArgumentError, call)
+                self.assertRaises(rondodb.InvalidArgumentError, call)
 
     def test_tls_is_used_or_refused(self) -> None:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         for nodes in ("http://a", "http://127.0.0.1", "a,http://b"):
-            with self.subTest(nodes), self.assertRaises(rondo.InvalidArgumentError):
-                rondo.Client(nodes, tls=tls)
+            with self.subTest(nodes), self.assertRaises(rondodb.InvalidArgumentError):
+                rondodb.Client(nodes, tls=tls)
         self.script(ok())
-        rondo.Client("a", tls=tls).get("b", "k")
+        rondodb.Client("a", tls=tls).get("b", "k")
         self.assertEqual(self.fake.requests[0].url.scheme, "https")
 
     def test_tls_false_does_not_turn_off_verification(self) -> None:
-        with self.assertRaises(rondo.InvalidArgumentError):
-            rondo.Client("https://a", tls=False)  # type: ignore[arg-type]
+        with self.assertRaises(rondodb.InvalidArgumentError):
+            rondodb.Client("https://a", tls=False)  # type: ignore[arg-type]
+
+    def test_password_alone_is_a_bearer_token(self) -> None:
+        self.script(ok())
+        rondodb.Client(password="secret").get("b", "k")
+        self.assertEqual(self.headers("Authorization"), ["Bearer secret"])
+
+    def test_user_agent_has_the_version(self) -> None:
+        self.script(ok())
+        self.db.get("b", "k")
+        self.assertEqual(self.headers("User-Agent"), [f"rondo-python/{rondodb.__version__}"])
+
+    def test_blocking_methods_do_not_look_async(self) -> None:
+        self.assertNotIsInstance(mock.Mock(spec=rondodb.Client).get, mock.AsyncMock)
+        # That is how the module mock decides since Python 3.13.
+        self.assertFalse(inspect.iscoroutinefunction(inspect.unwrap(rondodb.Client.get)))
 
     def test_awkward_keys_go_in_the_query(self) -> None:
         targets = {"a/b": b"a/b", "../x": b"?key=..%2Fx", "%41 \udcff": b"?key=%2541%20%FF"}
@@ -68,10 +99,13 @@ class ArgumentTest(ScriptedTest):
             (lambda: list(db.list("b", **read)), [reads]),
             (lambda: list(db.group("b", "g/", **read)), [reads]),
             (lambda: list(db.find("b", "year", **read)), [reads]),
+            (lambda: db.list_page("b", **read), [reads]),
+            (lambda: db.group_page("b", "g/", **read), [reads]),
+            (lambda: db.find_page("b", "year", **read), [reads]),
             (lambda: db.put("b", "k", 1, **write), [writes]),
             (lambda: db.patch("b", "k", {}, **write), [writes]),
             (lambda: db.delete("b", "k", **write), [writes]),
-            (lambda: db.batch("b", [rondo.Delete("k")], r="all", **write), ["r=all&" + writes]),
+            (lambda: db.batch("b", [rondodb.Delete("k")], r="all", **write), ["r=all&" + writes]),
             (lambda: db.update("b", "k", lambda _: 1, r="all", **write), [reads, writes]),
         ]
         for i, (call, queries) in enumerate(calls):
@@ -84,10 +118,10 @@ class ArgumentTest(ScriptedTest):
 
     def test_durations(self) -> None:
         self.script(ok(), ok(), ok())
-        self.db.put("b", "k", 1, ttl=0)
+        self.db.put("b", "k", 1, ttl=math.inf)
         self.db.put("b", "k", 1, ttl=1.5)
         self.db.put("b", "k", 1, ttl=timedelta(days=100))
-        self.assertEqual(self.parameters("ttl"), ["0s", "1.5s", "8640000s"])
+        self.assertEqual(self.parameters("ttl"), ["0", "1.5s", "8640000s"])
 
     def test_json_keeps_its_bytes(self) -> None:
         values = [' {"value": 1.10}\n', "null", '"é"', "9" * 5000, "[" * 9000 + '"]"' + "]" * 9000]
@@ -96,29 +130,29 @@ class ArgumentTest(ScriptedTest):
         found = self.db.get("b", "k")
         self.assertEqual([version.data.decode() for version in found.versions], values)
         self.assertEqual([v.value for v in found.versions[:3]], [{"value": 1.1}, None, "é"])
-        self.assertRaises(rondo.SiblingsError, lambda: found.value)
+        self.assertRaises(rondodb.SiblingsError, lambda: found.value)
 
     def test_receipt_may_gain_fields(self) -> None:
         self.script(ok(receipt={"n": 3, "future": 1}))
-        self.assertEqual(self.db.get("b", "k").receipt, rondo.Receipt(n=3))
+        self.assertEqual(self.db.get("b", "k").receipt, rondodb.Receipt(n=3))
 
     def test_merge_must_return_a_value(self) -> None:
         self.script(ok())
-        self.assertRaises(rondo.InvalidArgumentError, self.db.update, "b", "k", lambda _: None)
+        self.assertRaises(rondodb.InvalidArgumentError, self.db.update, "b", "k", lambda _: None)
 
     def test_transaction_must_not_be_async(self) -> None:
-        async def write(txn: rondo.Txn) -> None:
+        async def write(txn: rondodb.Txn) -> None:
             txn.delete("b", "k")
 
         self.assertRaises(TypeError, self.db.transact, [], write)
 
     def test_transaction_must_not_write_after_its_function(self) -> None:
         txn = self.db.transact([], lambda txn: txn)
-        self.assertRaises(rondo.InvalidArgumentError, txn.delete, "b", "k")
+        self.assertRaises(rondodb.InvalidArgumentError, txn.delete, "b", "k")
 
     def test_transaction_writes_a_key_once(self) -> None:
-        def write(txn: rondo.Txn) -> None:
+        def write(txn: rondodb.Txn) -> None:
             txn.put("b", "k", 1)
             txn.put("b", b"k", 2)
 
-        self.assertRaises(rondo.InvalidArgumentError, self.db.transact, [], write)
+        self.assertRaises(rondodb.InvalidArgumentError, self.db.transact, [], write)

@@ -2,13 +2,16 @@ import asyncio
 import unittest
 from contextlib import closing, suppress
 
-import rondo
+import rondodb
 
 
 class TransactionTest(unittest.IsolatedAsyncioTestCase):
-    async def test_function_must_not_leave_its_work_to_a_task(self) -> None:
-        with self.assertRaises(TypeError):
-            await rondo.AsyncClient().transact([], lambda _: asyncio.gather())
+    async def test_function_may_be_async(self) -> None:
+        async def answer(_: rondodb.Txn) -> int:
+            await asyncio.sleep(0)
+            return 42
+
+        self.assertEqual(await rondodb.AsyncClient().transact([], answer), 42)
 
 
 class CancellationTest(unittest.IsolatedAsyncioTestCase):
@@ -24,11 +27,27 @@ class CancellationTest(unittest.IsolatedAsyncioTestCase):
             closed.set()
 
         async with await asyncio.start_server(stall, "127.0.0.1", 0) as server:
-            db = rondo.AsyncClient(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+            db = rondodb.AsyncClient(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
             with self.assertRaises(TimeoutError):
                 async with limit:
                     await db.put("b", "k", 1)
             await asyncio.wait_for(closed.wait(), 60)
+
+    async def test_own_timeout_ends_a_response_that_trickles(self) -> None:
+        async def trickle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            with closing(writer), suppress(ConnectionError):
+                writer.write(b"HTTP/1.1 200 OK\r\nX-Endless: ")
+                while not reader.at_eof():
+                    writer.write(b"x")
+                    await writer.drain()
+                    await asyncio.sleep(0.02)
+
+        server = await asyncio.start_server(trickle, "127.0.0.1", 0)
+        self.addCleanup(server.close)
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with rondodb.AsyncClient(address, timeout=0.2) as db, asyncio.timeout(60):
+            with self.assertRaises(rondodb.NotAppliedError):
+                await db.get("b", "k")
 
     async def test_cancellation_is_not_lost_at_any_step(self) -> None:
         async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -41,7 +60,7 @@ class CancellationTest(unittest.IsolatedAsyncioTestCase):
         server = await asyncio.start_server(respond, "127.0.0.1", 0)
         self.addCleanup(server.close)
         for steps in range(50):
-            async with rondo.AsyncClient(f"127.0.0.1:{server.sockets[0].getsockname()[1]}") as db:
+            async with rondodb.AsyncClient(f"127.0.0.1:{server.sockets[0].getsockname()[1]}") as db:
                 call = asyncio.create_task(db.put("b", "k", 1))
                 for _ in range(steps):
                     await asyncio.sleep(0)

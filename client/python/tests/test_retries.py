@@ -5,7 +5,7 @@ from unittest import mock
 
 import httpx
 
-import rondo
+import rondodb
 
 from .fake import BROKEN, REFUSED, SILENT, ScriptedTest, ok, problem
 
@@ -25,7 +25,7 @@ class FailoverTest(ScriptedTest):
         pages = [httpx.Response(status, html="<p>") for status in (200, 408, 502)]
         self.script(BROKEN, SILENT, *pages)
         for _ in range(5):
-            self.assertRaises(rondo.OutcomeUnknownError, self.db.put, "b", "k", 1)
+            self.assertRaises(rondodb.OutcomeUnknownError, self.db.put, "b", "k", 1)
 
     def test_write_waits_for_a_slow_node_and_then_leaves_it(self) -> None:
         self.script(10.0, ok())
@@ -51,24 +51,24 @@ class FailoverTest(ScriptedTest):
 
     def test_slow_read_succeeds_with_many_nodes(self) -> None:
         self.script(*[4.0] * 4)
-        rondo.Client(list("abcdefghij")).get("b", "k")
+        rondodb.Client(list("abcdefghij")).get("b", "k")
 
     def test_time_limit_covers_all_nodes(self) -> None:
-        self.script(SILENT, SILENT, SILENT)
-        self.assertRaises(rondo.NotAppliedError, rondo.Client("a,b,c", timeout=3).get, "b", "k")
-        self.assertEqual(self.fake.now, 5)
+        self.script(SILENT, SILENT)
+        self.assertRaises(rondodb.NotAppliedError, rondodb.Client("a,b,c", timeout=3).get, "b", "k")
+        self.assertEqual(self.fake.now, 3)
 
     def test_single_address_reconnects_once_a_second(self) -> None:
-        db = rondo.Client("balancer")
+        db = rondodb.Client("balancer")
         for _ in range(4):
             self.script(UNAVAILABLE)
-            self.assertRaises(rondo.NotAppliedError, db.get, "b", "k")
+            self.assertRaises(rondodb.NotAppliedError, db.get, "b", "k")
         self.assertEqual(self.fake.connections, 2)
 
     def test_deadline_follows_the_clock_of_the_node(self) -> None:
-        late = problem(504, "quorum_timeout", "the deadline had passed", Date=AN_HOUR_AHEAD)
+        late = problem(504, "deadline_passed", Date=AN_HOUR_AHEAD)
         self.script(late, ok(), ok())
-        db = rondo.Client("a")
+        db = rondodb.Client("a")
         db.put("b", "k", 1)
         db.put("b", "k", 2)
         want = ["1970-01-02T00:00:17.000Z", "", "1970-01-02T01:00:17.000Z"]
@@ -76,7 +76,7 @@ class FailoverTest(ScriptedTest):
 
     def test_error_can_be_sent_to_another_process(self) -> None:
         self.script(CONFLICT)
-        with self.assertRaises(rondo.PreconditionFailedError) as raised:
+        with self.assertRaises(rondodb.PreconditionFailedError) as raised:
             self.db.put("b", "k", 1, if_absent=True)
         self.assertEqual(pickle.loads(pickle.dumps(raised.exception)).status, 412)
 
@@ -84,15 +84,15 @@ class FailoverTest(ScriptedTest):
 class IdempotencyTest(ScriptedTest):
     def test_key_is_kept_once_an_attempt_is_uncertain(self) -> None:
         self.script(UNAVAILABLE, BROKEN, REFUSED, ok())
-        rondo.Client("a").put("b", "k", 1, once=True)
+        rondodb.Client("a").put("b", "k", 1, once=True)
         first, *others = self.headers("Idempotency-Key")
         self.assertNotIn(first, others)
         self.assertEqual(len(set(others)), 1)
 
     def test_failed_condition_after_a_lost_response(self) -> None:
         self.script(BROKEN, CONFLICT, BROKEN, CONFLICT)
-        self.assertRaises(rondo.OutcomeUnknownError, self.db.put, "b", "k", 1, if_absent=True)
-        self.assertRaises(rondo.PreconditionFailedError, self.db.put, "b", "k", 1, if_match="5")
+        self.assertRaises(rondodb.OutcomeUnknownError, self.db.put, "b", "k", 1, if_absent=True)
+        self.assertRaises(rondodb.PreconditionFailedError, self.db.put, "b", "k", 1, if_match="5")
 
     def test_wrong_clock_is_corrected(self) -> None:
         self.script(problem(409, "outcome_expired", Date=AN_HOUR_AHEAD), ok())
@@ -103,12 +103,19 @@ class IdempotencyTest(ScriptedTest):
 
     def test_uncertain_write_gets_no_new_key(self) -> None:
         self.script(BROKEN, problem(409, "outcome_expired"))
-        self.assertRaises(rondo.OutcomeUnknownError, self.db.put, "b", "k", 1, once=True)
+        self.assertRaises(rondodb.OutcomeUnknownError, self.db.put, "b", "k", 1, once=True)
 
     def test_transaction_is_not_resent_after_a_suspension(self) -> None:
         self.script(BROKEN)
         with mock.patch("time.time", lambda: 86400 + 600 * len(self.fake.requests)):
-            self.assertRaises(rondo.OutcomeUnknownError, self.db.commit, [("b", rondo.Delete("k"))])
+            with self.assertRaises(rondodb.OutcomeUnknownError):
+                self.db.commit([("b", rondodb.Delete("k"))])
+
+    def test_forked_process_chooses_its_own_node(self) -> None:
+        self.script(ok())
+        with mock.patch("os.getpid", lambda: -1), mock.patch("random.choice", lambda n: n[-1]):
+            self.db.get("b", "k")
+        self.assertEqual(self.hosts(), "c")
 
     def test_forked_process_shares_no_sender_or_connection(self) -> None:
         self.script(ok(), ok())
@@ -123,27 +130,42 @@ class IdempotencyTest(ScriptedTest):
 class CompoundCallTest(ScriptedTest):
     def test_update_outlasts_conflicts_but_not_an_unknown_outcome(self) -> None:
         self.script(*[ok(), CONFLICT] * 20, ok(context="vector"), BROKEN)
-        self.assertRaises(rondo.OutcomeUnknownError, self.db.update, "b", "k", lambda _: 1)
+        self.assertRaises(rondodb.OutcomeUnknownError, self.db.update, "b", "k", lambda _: 1)
 
     def test_batch_resends_only_what_was_not_applied(self) -> None:
         results = [{"status": 503, "outcome": outcome} for outcome in ("unknown", "not_applied")]
         self.script(ok(results=results), BROKEN)
-        errors = self.db.batch("b", [rondo.Delete("x"), rondo.Delete("y")])
+        errors = self.db.batch("b", [rondodb.Delete("x"), rondodb.Delete("y")])
         self.assertEqual(self.last_body(), [{"delete": "y"}])
-        self.assertIsInstance(errors[1], rondo.OutcomeUnknownError)
+        self.assertIsInstance(errors[1], rondodb.OutcomeUnknownError)
 
     def test_time_limit_of_a_batch_begins_after_its_iterator(self) -> None:
-        def slow() -> Iterator[rondo.Operation]:
+        def slow() -> Iterator[rondodb.Operation]:
             self.fake.now += 60
-            yield rondo.Delete("k")
+            yield rondodb.Delete("k")
 
         self.script(ok(results=[{"status": 200}]))
-        self.assertIsInstance(self.db.batch("b", slow())[0], rondo.Object)
+        self.assertIsInstance(self.db.batch("b", slow())[0], rondodb.WriteResult)
 
     def test_get_all_asks_again_for_what_did_not_fit(self) -> None:
         found = {"status": 200}
         self.script(ok(results=[found, {"status": 413, "code": "too_large"}]), ok(results=[found]))
         self.assertEqual([o.key for o in self.db.get_all("b", ["x", "y", "x"])], ["x", "y", "x"])
+
+    def test_incomplete_delete_by_prefix_is_unknown(self) -> None:
+        for body in '{"deleted":1}\n', '{"done":true,"error":"no quorum"}\n':
+            self.script(httpx.Response(200, text=body))
+            self.assertRaises(rondodb.OutcomeUnknownError, self.db.delete_prefix, "b", "a/")
+
+    def test_session_forgets_the_revision_of_an_absent_key(self) -> None:
+        for context in "8", "none":  # before and after its tombstone is collected
+            absent = httpx.Response(404, json={"code": "key_not_found", "context": context})
+            self.script(ok(), absent, ok())
+            session = self.db.session()
+            session.put("b", "k", 1)
+            session.get("b", "k")
+            session.put("b", "k", 1)
+            self.assertEqual(self.headers("Rondo-Context")[-1], "none")
 
     def test_watch_resumes_without_an_incomplete_line(self) -> None:
         change = '{"key":"%s","values":[{"value":1,"content_type":"application/json"}]}'
@@ -154,14 +176,14 @@ class CompoundCallTest(ScriptedTest):
 
     def test_watch_reports_temporary_errors_and_raises_others(self) -> None:
         self.script(REFUSED, problem(403, "permission_denied"))
-        errors: list[rondo.RondoError] = []
-        with self.assertRaisesRegex(rondo.NotAppliedError, "permission_denied"):
-            next(rondo.Client("a").watch("b", on_error=errors.append))
+        errors: list[rondodb.RondoError] = []
+        with self.assertRaisesRegex(rondodb.NotAppliedError, "permission_denied"):
+            next(rondodb.Client("a").watch("b", on_error=errors.append))
         self.assertEqual([error.code for error in errors], ["unreachable"])
 
     def test_lock_without_waiting(self) -> None:
         self.script(CONFLICT)
-        self.assertRaises(TimeoutError, self.enterContext, self.db.lock("b", "k", wait=0))
+        self.assertRaises(rondodb.LockHeldError, self.enterContext, self.db.lock("b", "k", wait=0))
 
     def test_lock_works_if_every_node_is_slow(self) -> None:
         self.script(3.0, 3.0, 3.0, 3.0)  # the default lease allows 5 s for a round
@@ -169,14 +191,29 @@ class CompoundCallTest(ScriptedTest):
             self.assertFalse(lock.lost)
 
     def test_long_lease_does_not_prolong_the_wait(self) -> None:
-        self.script(SILENT)
-        lock = rondo.Client("a").lock("b", "k", ttl=3600, wait=10)
-        self.assertRaises(TimeoutError, self.enterContext, lock)
-        self.assertEqual(self.fake.now, 15)
+        self.script(*[problem(503, "overloaded", **{"Retry-After": "8"})] * 2)
+        lock = rondodb.Client("a").lock("b", "k", ttl=3600, wait=10)
+        self.assertRaisesRegex(rondodb.NotAppliedError, "overloaded", self.enterContext, lock)
+        self.assertEqual(self.fake.now, 8)
+
+    def test_failed_attempt_that_may_have_taken_the_lock_is_undone(self) -> None:
+        self.script(SILENT, ok(context="9", replayed=True), ok())
+        with rondodb.Client("a") as db:
+            lock = db.lock("b", "k", wait=0)
+            self.assertRaises(rondodb.OutcomeUnknownError, self.enterContext, lock)
+        first, replay, _ = self.headers("Idempotency-Key")
+        self.assertEqual(replay, first)
+        self.assertEqual(self.fake.requests[-1].method, "DELETE")
+        self.assertEqual(self.headers("If-Match")[-1], '"9"')
+
+    def test_failed_release_is_only_logged(self) -> None:
+        self.script(ok(), problem(403, "permission_denied"))
+        with self.assertLogs("rondodb", "WARNING"), self.db.lock("b", "k", ttl=4000):
+            pass
 
     def test_lock_is_lost_after_a_pause(self) -> None:
         self.script(ok())
-        with self.assertRaises(rondo.LockLostError), self.db.lock("b", "k", ttl=4000) as lock:
+        with self.assertRaises(rondodb.LockLostError), self.db.lock("b", "k", ttl=4000) as lock:
             self.assertFalse(lock.lost)
             self.fake.now += 3000
             self.assertTrue(lock.lost)

@@ -1,6 +1,6 @@
 """The Python client for Rondo.
 
-    with rondo.Client(["n1", "n2", "n3"]) as db:
+    with rondodb.Client(["n1", "n2", "n3"]) as db:
         db.put("carts", "alice", ["tea"])
         print(db.get("carts", "alice").value)
 
@@ -12,6 +12,7 @@ from ._blocking import Client, Lock
 from ._client import AsyncClient
 from ._errors import (
     InvalidArgumentError,
+    LockHeldError,
     LockLostError,
     NotAppliedError,
     OutcomeUnknownError,
@@ -22,8 +23,23 @@ from ._errors import (
     SiblingsError,
 )
 from ._lock import AsyncLock
-from ._model import EXISTS, NO_CONTEXT, Duration, Key, Level, Object, Receipt, TxnResult, Version
+from ._model import (
+    EXISTS,
+    NO_CONTEXT,
+    Duration,
+    Entry,
+    Key,
+    Level,
+    Page,
+    Receipt,
+    TxnResult,
+    Version,
+    WriteResult,
+)
 from ._operations import Check, Delete, Get, Operation, Patch, Put, Txn
+from ._version import VERSION
+
+__version__ = VERSION
 
 __all__ = [
     "EXISTS",
@@ -34,17 +50,19 @@ __all__ = [
     "Client",
     "Delete",
     "Duration",
+    "Entry",
     "Get",
     "InvalidArgumentError",
     "Key",
     "Level",
     "Lock",
+    "LockHeldError",
     "LockLostError",
     "NotAppliedError",
-    "Object",
     "Operation",
     "OutOfBoundsError",
     "OutcomeUnknownError",
+    "Page",
     "Patch",
     "PreconditionFailedError",
     "Put",
@@ -55,4 +73,5 @@ __all__ = [
     "Txn",
     "TxnResult",
     "Version",
+    "WriteResult",
 ]

@@ -3,10 +3,12 @@
 A deadline is a value of time.monotonic, and durations are in seconds.
 """
 
+import asyncio
 import math
+import os
 import random
-import ssl
 import time
+from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -15,21 +17,26 @@ from functools import lru_cache
 import httpx
 
 from ._errors import (
+    InvalidArgumentError,
     NotAppliedError,
     OutcomeUnknownError,
     RondoError,
     from_problem,
     is_deadline_refusal,
+    not_sent,
 )
+from ._limiter import DEFAULT_TIMEOUT, Call
 from ._nodes import Node, Rotation
+from ._pool import Pool
 from ._runtime import Connection, Runtime
+from ._tls import Trust
 from ._wire import Document, Request, encode_duration, encode_query, parse
 
 MAX_TRIES = 10
+USUAL_NODE_TIMEOUT = 5.0  # the default of a node that is not configured otherwise
 NETWORK_ERRORS = (httpx.TransportError, OSError)
 
-_DEFAULT_TIME_LIMIT = 15.0
-_RESPONSE_GRACE = 2.0  # for the node's answer after its own timeout
+_MAX_ANSWER_TIME = 2.0  # is set aside for the node's answer after its own timeout
 _DEADLINE_MARGIN = 2.0  # exceeds the error of Node.clock_offset
 _MAX_PATIENCE = 2.0
 _CONNECT_TIMEOUT = 3.0
@@ -37,7 +44,7 @@ _STREAM_IDLE_TIMEOUT = 22.0  # a healthy node sends a heartbeat every ten second
 _MIN_RECONNECT_INTERVAL = 1.0
 
 _TLS_ADVICE = {
-    "CERTIFICATE_VERIFY_FAILED": 'check the host name, and pass the certificate from "rondo ca" in tls',
+    "CERTIFICATE_VERIFY_FAILED": 'check the host name, and pass the output of "rondo ca" as ca_file',
     "WRONG_VERSION_NUMBER": "use http://, or start the node with --secret-file or --http-cert",
 }
 
@@ -50,8 +57,17 @@ class Reply:
     document: Document
     connection: Connection  # only for a streaming request, whose caller must read and close it
 
-    async def aclose(self) -> None:
-        await self.connection.close()
+    async def documents(self, call: Call | None = None) -> AsyncGenerator[Document, None]:
+        """Yield the lines of a stream, without an incomplete last one."""
+        pending = bytearray()
+        while part := await self.connection.read(call.deadline if call else math.inf):
+            pending += part
+            if b"\n" not in part:
+                continue
+            *lines, pending = pending.split(b"\n")
+            for line in lines:
+                if line.strip():
+                    yield parse(bytes(line))
 
 
 class Cluster:
@@ -61,26 +77,41 @@ class Cluster:
         self,
         runtime: Runtime,
         urls: list[str],
-        tls: ssl.SSLContext,
+        trust: Trust,
         headers: dict[str, str],
         timeout: float | None,
+        max_in_flight: int,
     ) -> None:
         self.runtime = runtime
-        self.timeout = timeout
-        self.nodes = [Node(url, runtime, tls) for url in urls]
+        self.time_limit = timeout or DEFAULT_TIMEOUT
+        self.nodes = [Node(url) for url in urls]
         self.rotation = Rotation(self.nodes)
+        self._trust = trust
         self._headers = headers
+        self._has_default_limit = timeout is None
+        self._max_in_flight = max_in_flight
         self._has_one_address = len(set(urls)) == 1
         self._next_reconnect = -math.inf
+        self._pid = os.getpid()
+        self._pools: dict[tuple[int, asyncio.AbstractEventLoop | None], Pool] = {}
 
-    async def disconnect(self) -> None:
-        for node in self.nodes:
-            await node.disconnect()
+    def pool(self) -> Pool:
+        """Return the pool of this process and event loop."""
+        pid = os.getpid()
+        owner = (pid, self.runtime.loop())
+        if pool := self._pools.get(owner):
+            return pool
+        if pid != self._pid:
+            self._pid = pid
+            self.rotation.restart()
+        for other_pid, loop in self._pools.copy():
+            # After a fork, the sockets belong to the parent, and must not even be shut down.
+            if other_pid != pid or (loop and loop.is_closed()):
+                self._pools.pop((other_pid, loop), None)
+        return self._pools.setdefault(owner, Pool(self.runtime, self._max_in_flight))
 
-    def time_limit(self, timeout: float | None = None) -> float:
-        """Return how long a request may take on all nodes together."""
-        timeout = timeout or self.timeout
-        return timeout + _RESPONSE_GRACE if timeout else _DEFAULT_TIME_LIMIT
+    def new_call(self) -> Call:
+        return Call(time.monotonic() + self.time_limit, self._has_default_limit)
 
     async def back_off(
         self, tries: int, error: RondoError | None, deadline: float = math.inf
@@ -93,10 +124,13 @@ class Cluster:
         await self.runtime.sleep(delay)
         return True
 
-    async def send(self, request: Request, deadline: float = math.inf) -> Reply:
-        """Make one round through the nodes."""
-        limit = self.time_limit(request.timeout) + request.long_poll
-        deadline = min(deadline, time.monotonic() + limit)
+    async def send(self, request: Request, call: Call) -> Reply:
+        """Wait for a slot, and make one round through the nodes."""
+        with await self.pool().requests.acquire(call):
+            return await self.send_round(request, call.deadline)
+
+    async def send_round(self, request: Request, deadline: float) -> Reply:
+        """Make one round through the nodes. The caller has a slot, or needs none."""
         try:
             return await self._fail_over(request, deadline)
         except RondoError as error:
@@ -112,13 +146,13 @@ class Cluster:
             request.omit_deadline = False
 
     async def _fail_over(self, request: Request, deadline: float) -> Reply:
+        pool = self.pool()
         first = self.rotation.first
         if first.has_become_silent():
-            await self._leave_unresponsive(first)
+            self._leave_unresponsive(first)
         queue = self.rotation.order()
         limit = deadline - time.monotonic()
-        timeout = request.timeout or self.timeout or limit
-        patience = min(_MAX_PATIENCE, timeout / 3, limit / 3) + request.long_poll
+        patience = min(_MAX_PATIENCE, limit / 3) + request.long_poll
 
         failures: list[RondoError] = []
         refusal: RondoError | None = None  # the last failure that is a response
@@ -132,14 +166,16 @@ class Cluster:
             is_impatient = prefers_new_round or (bool(queue) and left - patience > limit / 2)
             wait = min(patience, left) if is_impatient and request.idempotent else left
             connect = min(patience if queue else _CONNECT_TIMEOUT, left)
+            if len(self.nodes) == 1:
+                connect = left  # in a burst, a busy process needs long for its TLS handshakes
             timeouts = {"connect": connect, "write": wait, "read": wait}
             try:
-                return await self._attempt(node, request, timeouts, patience, deadline)
+                return await self._attempt(pool, node, request, timeouts, patience, deadline)
             except RondoError as error:
                 failure = error
 
             failures.append(failure)
-            await self._record_failure(node, failure)
+            self._record_failure(node, failure)
             if failure.status:
                 refusal = failure
             if not _can_fail_over(request, failure) or request.is_too_old_to_resend:
@@ -151,11 +187,12 @@ class Cluster:
                     queue.append(abandoned)  # it may only be slow, and no other node is left
 
         if not failures:
-            raise network_error(first, request, httpx.ConnectTimeout("no time was left"))
+            raise not_sent()
         raise _overall_error(request, refusal or failures[0], failures)
 
     async def _attempt(
         self,
+        pool: Pool,
         node: Node,
         request: Request,
         timeouts: dict[str, float],
@@ -163,14 +200,14 @@ class Cluster:
         deadline: float,
     ) -> Reply:
         outgoing = self._build(node, request, timeouts, deadline)
-        generation = node.generation
-        connection = node.acquire()
+        generation = pool.generation
+        connection = pool.take(node, self._trust.context)
         sent = time.time()
         due = time.monotonic() + patience
         node.waiting[connection] = due
         try:
             try:
-                response = await connection.send(outgoing)
+                response = await connection.send(outgoing, deadline)
             finally:
                 node.waiting.pop(connection, None)
             is_late = time.monotonic() > due
@@ -180,16 +217,17 @@ class Cluster:
             body = await _read_body(connection, deadline)
             document = parse(body) if response.is_success else {}
         except BaseException as error:
-            await connection.close()
+            connection.close()
             if isinstance(error, (*NETWORK_ERRORS, ValueError)):
                 raise network_error(node, request, error) from error
+            request.uncertain = not request.read_only  # the caller was cancelled
             raise
-        await node.release(connection, generation)
+        pool.give_back(node, connection, generation)
 
         if date := _parse_date(response.headers.get("Date")):
             node.observe_clock(date, sent)
         if is_late:
-            await self._leave_unresponsive(node)
+            self._leave_unresponsive(node)
         else:
             node.silent_until = 0
         if response.headers.get("Connection") == "close":  # the node is draining
@@ -202,9 +240,9 @@ class Cluster:
         self, node: Node, request: Request, timeouts: dict[str, float], deadline: float
     ) -> httpx.Request:
         query = dict(request.query)
-        timeout = request.timeout or self.timeout
+        timeout = self._node_timeout(deadline - time.monotonic() - request.long_poll)
         if timeout and not request.streaming:
-            query["timeout"] = encode_duration(min(max(timeout, 0.001), 60))
+            query["timeout"] = encode_duration(timeout)
         if request.long_poll:
             query["wait"] = encode_duration(request.long_poll)
         if not request.read_only and not request.omit_deadline:
@@ -222,26 +260,33 @@ class Cluster:
                 extensions={"timeout": timeouts},
             )
         except httpx.InvalidURL as error:
-            raise ValueError(f"request to {node.url}: {error}") from error
+            raise InvalidArgumentError(f"request to {node.url}: {error}") from error
 
-    async def _record_failure(self, node: Node, error: RondoError) -> None:
+    def _node_timeout(self, left: float) -> float | None:
+        """Return a timeout that lets the node report an outcome in time, or None for its own."""
+        timeout = left - min(left / 5, _MAX_ANSWER_TIME)
+        if self._has_default_limit and timeout >= USUAL_NODE_TIMEOUT:
+            return None
+        return min(max(timeout, 0.001), 60)
+
+    def _record_failure(self, node: Node, error: RondoError) -> None:
         if error.status == 0:
-            await self._leave_unresponsive(node)
+            self._leave_unresponsive(node)
         # A partitioned node has not heard of new passwords and grants.
         if error.status >= 500 or error.status in (401, 403):
             self.rotation.demote(node)
         if error.code in ("quorum_unavailable", "quorum_timeout"):
-            await self._reconnect()
+            self._reconnect()
 
-    async def _leave_unresponsive(self, node: Node) -> None:
+    def _leave_unresponsive(self, node: Node) -> None:
         self.rotation.demote_unresponsive(node)
-        await self._reconnect()
+        self._reconnect()
 
-    async def _reconnect(self) -> None:
+    def _reconnect(self) -> None:
         """Let a load balancer choose another node, which it may do only for a new connection."""
         if self._has_one_address and time.monotonic() >= self._next_reconnect:
             self._next_reconnect = time.monotonic() + _MIN_RECONNECT_INTERVAL
-            await self.disconnect()
+            self.pool().disconnect()
 
 
 def _can_fail_over(request: Request, error: RondoError) -> bool:
@@ -275,7 +320,7 @@ def as_uncertain(request: Request, error: RondoError) -> RondoError:
     vars(unknown).update(vars(error))
     unknown.problem = error.problem | {"outcome": "unknown"}
     unknown.__cause__ = error.__cause__
-    if error.code == "unreachable":
+    if error.code in ("unreachable", "not_sent"):
         unknown.code = "no_answer"
     return unknown
 
@@ -315,7 +360,7 @@ def _response_error(
 
 async def _read_body(connection: Connection, deadline: float) -> bytes:
     parts: list[bytes] = []
-    while part := await connection.read():
+    while part := await connection.read(deadline):
         if parts and time.monotonic() > deadline:  # httpx limits only the wait for each part
             raise TimeoutError("timed out during the response")
         parts.append(part)

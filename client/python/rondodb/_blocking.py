@@ -1,8 +1,9 @@
 """The synchronous client, which runs the coroutines of AsyncClient on the calling thread."""
 
 import copy
-import functools
+import inspect
 import math
+import os
 import ssl
 from collections.abc import (
     AsyncGenerator,
@@ -14,9 +15,9 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import ExitStack, contextmanager
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from ._client import AsyncClient
+from ._client import DEFAULT_MAX_IN_FLIGHT, AsyncClient
 from ._lock import AsyncLock
 from ._model import Duration, Key
 from ._operations import Txn
@@ -30,6 +31,14 @@ class _Core(AsyncClient):
     _runtime: Runtime = BlockingRuntime()
 
 
+def _describe_like(wrapper: Any, method: Callable[..., object]) -> None:
+    # With the __wrapped__ of functools.wraps, unittest.mock would take the wrapper for async.
+    wrapper.__name__ = method.__name__
+    wrapper.__qualname__ = f"Client.{method.__name__}"
+    wrapper.__doc__ = method.__doc__
+    wrapper.__signature__ = inspect.signature(method)
+
+
 def _call(
     method: Callable[Concatenate[AsyncClient, P], Awaitable[T]],
 ) -> Callable[Concatenate["Client", P], T]:
@@ -38,7 +47,7 @@ def _call(
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return run_blocking(method(self._core, *args, **kwargs))
 
-    functools.update_wrapper(call, method)
+    _describe_like(call, method)
     return call
 
 
@@ -57,7 +66,7 @@ def _iterate(
         finally:
             run_blocking(items.aclose())
 
-    functools.update_wrapper(iterate, method)
+    _describe_like(iterate, method)
     return iterate
 
 
@@ -79,20 +88,31 @@ class Lock:
 
 
 class Client:
-    """A synchronous client, which threads can share. See AsyncClient for the arguments."""
+    """A synchronous client, for threads, greenlets and forked processes. See AsyncClient."""
 
     def __init__(
         self,
         nodes: str | Sequence[str] = "127.0.0.1",
         *,
         timeout: Duration | None = None,
+        max_in_flight: int = DEFAULT_MAX_IN_FLIGHT,
         user: str | None = None,
         password: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
         tls: ssl.SSLContext | None = None,
         plain_http: bool = False,
+        json_default: Callable[[Any], object] | None = None,
     ) -> None:
         self._core: AsyncClient = _Core(
-            nodes, timeout=timeout, user=user, password=password, tls=tls, plain_http=plain_http
+            nodes,
+            timeout=timeout,
+            max_in_flight=max_in_flight,
+            user=user,
+            password=password,
+            ca_file=ca_file,
+            tls=tls,
+            plain_http=plain_http,
+            json_default=json_default,
         )
 
     def __enter__(self) -> "Client":
@@ -113,7 +133,13 @@ class Client:
     list = _iterate(AsyncClient.list)
     group = _iterate(AsyncClient.group)
     find = _iterate(AsyncClient.find)
+    list_page = _call(AsyncClient.list_page)
+    group_page = _call(AsyncClient.group_page)
+    find_page = _call(AsyncClient.find_page)
     watch = _iterate(AsyncClient.watch)
+    configure_bucket = _call(AsyncClient.configure_bucket)
+    drop_bucket = _call(AsyncClient.drop_bucket)
+    delete_prefix = _call(AsyncClient.delete_prefix)
 
     def session(self) -> "Client":
         """Return a client that carries contexts from call to call. See AsyncClient.session."""

@@ -1,15 +1,12 @@
 """Retries of writes to linearizable buckets, which idempotency keys make safe."""
 
-import math
 import os
 import secrets
 import time
 import uuid
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 from ._errors import RondoError
-from ._failover import MAX_TRIES, Cluster, as_uncertain
+from ._failover import MAX_TRIES, USUAL_NODE_TIMEOUT, Cluster, as_uncertain
 from ._wire import Document, Request
 
 _MAX_CLOCK_CORRECTIONS = 3
@@ -32,7 +29,7 @@ class Sender:
         self._pid = 0
         self._last_tick = 0
 
-    async def send(self, request: Request, deadline: float = math.inf) -> Document:
+    async def send(self, request: Request, deadline: float) -> Document:
         """Send a write until it gets a definite response, in at most MAX_TRIES rounds."""
         cluster = self._pool.cluster
         corrections = 0
@@ -43,8 +40,11 @@ class Sender:
                 # Nodes forget old keys, so a key is kept only for as long as it is needed.
                 request.headers["Idempotency-Key"] = self._next_key()
                 request.key_issued = time.time()
+            # A silent node must not use up the time for further rounds.
+            now = time.monotonic()
+            round_deadline = min(deadline, now + max((deadline - now) / 2, USUAL_NODE_TIMEOUT))
             try:
-                return (await cluster.send(request, deadline)).document
+                return (await cluster.send_round(request, round_deadline)).document
             except RondoError as failure:
                 error = as_uncertain(request, failure) if request.uncertain else failure
 
@@ -86,16 +86,14 @@ class SenderPool:
         self.clock_offset = 0.0  # the cluster's clock minus this machine's
         self._idle: list[Sender] = []
 
-    @contextmanager
-    def borrow(self) -> Iterator[Sender]:
+    def take(self) -> Sender:
         try:
-            sender = self._idle.pop()
+            return self._idle.pop()
         except IndexError:
-            sender = Sender(self)
-        try:
-            yield sender
-        finally:
-            self._idle.append(sender)
+            return Sender(self)
+
+    def give_back(self, sender: Sender) -> None:
+        self._idle.append(sender)
 
     def correct_clock(self, date: float | None) -> None:
         if date is None:
@@ -107,6 +105,4 @@ class SenderPool:
 
 def is_key_rejected(error: RondoError) -> bool:
     """Report whether a node found the time in an idempotency key too far from its own."""
-    if error.code == "invalid_argument":
-        return error.detail.startswith("Idempotency-Key: ")
-    return error.code == "outcome_expired"
+    return error.code in ("outcome_expired", "idempotency_key_ahead")

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from ._model import Object, TxnResult
+    from ._model import TxnResult, WriteResult
 
 _TEMPORARY_STATUSES = (429, 500, 502, 503, 504, 507)
 
@@ -12,7 +12,8 @@ class RondoError(Exception):
     """The base class of this package's exceptions.
 
     Attributes:
-        code: The API's error code, "unreachable" or "no_answer". A proxy's error page has none.
+        code: The API's error code, or one of the client's: "unreachable", "no_answer", "not_sent"
+            or "incomplete". A proxy's error page has none.
         detail: What is wrong, and what to change.
         status: The HTTP status, or 0 without a response.
         problem: The node's whole error document.
@@ -59,6 +60,12 @@ class InvalidArgumentError(NotAppliedError, ValueError):
     code = "invalid_argument"
 
 
+class LockHeldError(NotAppliedError):
+    """Another client still held the lock at the end of the wait."""
+
+    code = "lock_held"
+
+
 class OutcomeUnknownError(RondoError):
     """The write may have been applied, or may still be. Repeating it could apply it twice."""
 
@@ -71,7 +78,7 @@ class ResultExpiredError(RondoError):
     """
 
     code = "result_expired"
-    result: "Object | TxnResult"
+    result: "WriteResult | TxnResult"
 
 
 class LockLostError(RondoError):
@@ -81,7 +88,7 @@ class LockLostError(RondoError):
 
 
 class SiblingsError(RondoError):
-    """Object.value was used on a key that has several versions."""
+    """The property value was used on a key that has several versions."""
 
     code = "has_siblings"
 
@@ -104,12 +111,21 @@ def from_problem(problem: dict[str, Any], *, read_only: bool) -> RondoError:
     return NotAppliedError(detail, problem)
 
 
-def result_expired(result: "Object | TxnResult") -> ResultExpiredError:
+def result_expired(result: "WriteResult | TxnResult") -> ResultExpiredError:
     error = ResultExpiredError("the write was applied, but its resulting value is no longer known")
     error.result = result
     return error
 
 
+def not_sent() -> NotAppliedError:
+    error = NotAppliedError(
+        "the timeout passed before the request could be sent: raise timeout, or make fewer calls at once",
+        {"code": "not_sent"},
+    )
+    error.temporary = True
+    return error
+
+
 def is_deadline_refusal(error: object) -> bool:
     """Report whether a node found a write late. If the client still waits, a clock is wrong."""
-    return isinstance(error, NotAppliedError) and "the deadline had passed" in error.detail
+    return isinstance(error, NotAppliedError) and error.code == "deadline_passed"

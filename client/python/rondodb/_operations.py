@@ -5,8 +5,17 @@ from dataclasses import KW_ONLY, dataclass, replace
 from typing import Any, TypeAlias
 
 from ._errors import InvalidArgumentError
-from ._model import EXISTS, NO_CONTEXT, Duration, Key, Object
-from ._wire import Document, encode_duration, encode_key, encode_value, key_text
+from ._model import EXISTS, NO_CONTEXT, UNSET, Duration, Entry, Key, Unset, WriteResult
+from ._values import ValueEncoder
+from ._wire import (
+    Document,
+    decode_entry,
+    decode_write,
+    encode_json,
+    encode_key,
+    encode_ttl,
+    key_text,
+)
 
 
 @dataclass(frozen=True)
@@ -15,7 +24,7 @@ class Get:
 
     key: Key
     _: KW_ONLY
-    context: str | None = None
+    context: str | Unset = UNSET
 
 
 @dataclass(frozen=True)
@@ -25,7 +34,7 @@ class Put:
     key: Key
     value: object
     _: KW_ONLY
-    context: str | None = None
+    context: str | Unset = UNSET
     ttl: Duration | None = None
     content_type: str | None = None
 
@@ -37,7 +46,7 @@ class Patch:
     key: Key
     patch: dict[str, Any] | bytes
     _: KW_ONLY
-    context: str | None = None
+    context: str | Unset = UNSET
     ttl: Duration | None = None
 
 
@@ -47,7 +56,7 @@ class Delete:
 
     key: Key
     _: KW_ONLY
-    context: str | None = None
+    context: str | Unset = UNSET
 
 
 @dataclass(frozen=True)
@@ -66,24 +75,33 @@ def is_write(operation: Operation) -> bool:
 
 
 def encode_operation(
-    operation: Operation, context: str | None, bucket: str | None = None
-) -> Document:
+    encoder: ValueEncoder, operation: Operation, context: str | None, bucket: str | None = None
+) -> bytes:
     action = type(operation).__name__.lower()
     fields: Document = {"bucket": bucket, action: encode_key(operation.key), "context": context}
-    if isinstance(operation, (Put, Patch)):
-        fields["ttl"] = encode_duration(operation.ttl)
+    value = b""
     if isinstance(operation, Put):
-        fields["content_type"] = operation.content_type
-    fields = {name: value for name, value in fields.items() if value is not None}
-
+        data, fields["content_type"] = encoder.encode(operation.value, operation.content_type)
+        is_json = operation.content_type is None and type(operation.value) is not bytes
+        value = _value_field(data, is_json=is_json)
+    elif isinstance(operation, Patch):
+        data = encoder.encode_patch(operation.patch)
+        value = _value_field(data, is_json=type(operation.patch) is not bytes)
     if isinstance(operation, (Put, Patch)):
-        value = operation.value if isinstance(operation, Put) else operation.patch
-        if isinstance(value, (bytes, bytearray, memoryview)) or "content_type" in fields:
-            data = encode_value(value, fields.get("content_type"))
-            fields["base64"] = base64.b64encode(data).decode()
-        else:
-            fields["value"] = value
-    return fields
+        fields["ttl"] = encode_ttl(operation.ttl)
+    fields = {name: field for name, field in fields.items() if field is not None}
+    return encode_json(fields).removesuffix(b"}") + value + b"}"
+
+
+def _value_field(data: bytes, *, is_json: bool) -> bytes:
+    """Only JSON from the encoder is embedded: other bytes could alter the next operation."""
+    return b',"value":%b' % data if is_json else b',"base64":"%b"' % base64.b64encode(data)
+
+
+def decode_result(bucket: str, operation: Operation, document: Document) -> Entry | WriteResult:
+    if isinstance(operation, Get):
+        return decode_entry(bucket, operation.key, document)
+    return decode_write(bucket, operation.key, document)
 
 
 def replayed_result(operation: Operation, revision: str) -> Document:
@@ -92,7 +110,9 @@ def replayed_result(operation: Operation, revision: str) -> Document:
         return {"context": NO_CONTEXT}
     if isinstance(operation, Check) and operation.context == EXISTS:
         return {"context": ""}  # the revision is unknown
-    return {"context": revision if is_write(operation) else operation.context or ""}
+    if is_write(operation):
+        return {"context": revision}
+    return {"context": "" if operation.context is UNSET else operation.context}
 
 
 class Txn:
@@ -101,7 +121,8 @@ class Txn:
     Any key can be written, but only once, and cannot be read afterwards.
     """
 
-    def __init__(self, reads: list[Object]) -> None:
+    def __init__(self, reads: list[Entry], encoder: ValueEncoder) -> None:
+        self._encoder = encoder
         self._reads = {(read.bucket, read.key): read for read in reads}
         # The keys that were read come first.
         self._operations: dict[tuple[str, str], Operation] = {
@@ -109,7 +130,7 @@ class Txn:
         }
         self._ended = False
 
-    def get(self, bucket: str, key: Key) -> Object:
+    def get(self, bucket: str, key: Key) -> Entry:
         """Return one of the keys that were passed to transact."""
         name = (bucket, key_text(key))
         if name not in self._reads:
@@ -127,15 +148,15 @@ class Txn:
         ttl: Duration | None = None,
         content_type: str | None = None,
     ) -> None:
-        """Buffer a write of the value as it is now."""
-        data = encode_value(value, content_type)
+        """Buffer a write of the value as it is now. Like Client.put, it replaces the expiry."""
+        data, content_type = self._encoder.encode(value, content_type)
         self._write(bucket, Put(key, data, ttl=ttl, content_type=content_type))
 
     def patch(
         self, bucket: str, key: Key, patch: dict[str, Any] | bytes, *, ttl: Duration | None = None
     ) -> None:
         """Buffer a change to fields of a JSON object."""
-        self._write(bucket, Patch(key, encode_value(patch), ttl=ttl))
+        self._write(bucket, Patch(key, self._encoder.encode_patch(patch), ttl=ttl))
 
     def delete(self, bucket: str, key: Key) -> None:
         """Buffer a delete."""
@@ -149,4 +170,4 @@ class Txn:
         if earlier and is_write(earlier):
             # If the last write won, a transfer from an account to itself would create money.
             raise InvalidArgumentError(f"{name} is written twice: combine the changes in one write")
-        self._operations[name] = replace(operation, context=earlier.context if earlier else None)
+        self._operations[name] = replace(operation, context=earlier.context if earlier else UNSET)

@@ -1,6 +1,9 @@
 """The types of arguments and results."""
 
+import enum
 import json
+import re
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import cached_property
@@ -23,10 +26,31 @@ NO_CONTEXT: Final = "none"
 EXISTS: Final = "exists"
 """The condition that a key has any value, for if_match or the context of an operation."""
 
+_TEXT_TYPE = re.compile(r"text/.*|application/(xml|yaml|javascript)|.*\+xml")
+_CHARSET = re.compile(r';\s*charset="?([^";\s]*)')
+
+
+class Unset(enum.Enum):
+    """The default of a condition. None is refused: an unset variable must not remove one."""
+
+    UNSET = enum.auto()
+
+
+UNSET: Final = Unset.UNSET
+
 
 def is_json(content_type: str) -> bool:
     media_type = content_type.partition(";")[0].strip().lower()
     return media_type == "application/json" or media_type.endswith("+json")
+
+
+def is_text(content_type: str) -> bool:
+    """Report whether a content type stands for text in UTF-8, by the same rules as the nodes."""
+    content_type = content_type.lower()
+    charset = _CHARSET.search(content_type)
+    if charset and charset[1] not in ("utf-8", "utf8", "us-ascii", "ascii"):
+        return False
+    return bool(_TEXT_TYPE.fullmatch(content_type.partition(";")[0].strip()))
 
 
 @dataclass
@@ -38,11 +62,17 @@ class Version:
     version: str
     modified: datetime | None
     expires: datetime | None
+    _exact_expires: str | None = field(default=None, repr=False)  # a datetime lacks nanoseconds
 
     @cached_property
     def value(self) -> Any:
         """Decoded JSON, a str for text, or else bytes."""
-        return json.loads(self.data) if is_json(self.content_type) else self.data
+        if is_json(self.content_type):
+            return json.loads(self.data)
+        if is_text(self.content_type):
+            with suppress(UnicodeDecodeError):  # nodes do not check that text is valid
+                return self.data.decode()
+        return self.data
 
 
 @dataclass
@@ -65,29 +95,12 @@ class Receipt:
 
 
 @dataclass
-class Object:
-    """The state of a key, or the result of a write.
-
-    Attributes:
-        context: Pass it to a write to replace exactly these versions.
-        versions: The siblings, newest first. A write has them only with return_value.
-        receipt: None in listings, watches and transactions.
-        expires: For a write with a TTL, when its value expires.
-        replayed: Whether an earlier attempt of the same call had applied the write.
-    """
-
+class _KeyState:
     bucket: str
     key: str
     context: str
     versions: list[Version] = field(default_factory=list)
     receipt: Receipt | None = None
-    expires: datetime | None = None
-    replayed: bool = False
-
-    @property
-    def exists(self) -> bool:
-        """Whether there is any version."""
-        return bool(self.versions)
 
     @property
     def values(self) -> list[Any]:
@@ -103,9 +116,56 @@ class Object:
 
 
 @dataclass
+class Entry(_KeyState):
+    """The state of a key. It is false if the key does not exist.
+
+    Attributes:
+        context: Pass it to a write to replace exactly these versions.
+        versions: The siblings, newest first.
+        receipt: None in listings, watches and transactions.
+    """
+
+    @property
+    def exists(self) -> bool:
+        """Whether there is any version."""
+        return bool(self.versions)
+
+    def __bool__(self) -> bool:
+        return self.exists
+
+
+@dataclass
+class WriteResult(_KeyState):
+    """The result of a write, or of a check in a transaction.
+
+    Attributes:
+        context: Pass it to a write to replace exactly this one.
+        versions: The resulting siblings, but only with return_value.
+        receipt: None in transactions.
+        expires: For a write with a TTL, when its value expires.
+        replayed: Whether an earlier attempt of the same call had applied the write.
+    """
+
+    expires: datetime | None = None
+    replayed: bool = False
+
+
+@dataclass
+class Page:
+    """A part of a listing. It can be short or empty without being the last.
+
+    Attributes:
+        cursor: Pass it to the same call to get the next page. The last page has None.
+    """
+
+    entries: list[Entry]
+    cursor: str | None
+
+
+@dataclass
 class TxnResult:
     """A committed transaction, with one result per operation. Only writes give it a revision."""
 
-    results: list[Object]
+    results: list[Entry | WriteResult]
     revision: str | None
     replayed: bool

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import math
 import re
 import time
 from dataclasses import dataclass, field, fields
@@ -10,7 +11,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ._errors import InvalidArgumentError
-from ._model import Duration, Key, Object, Receipt, Version, is_json
+from ._model import UNSET, Duration, Entry, Key, Receipt, Unset, Version, WriteResult, is_json
 
 Document = dict[str, Any]
 
@@ -37,7 +38,6 @@ class Request:
     read_only: bool = False
     streaming: bool = False
     long_poll: float = 0  # seconds for which the node may hold back its response
-    timeout: float | None = None  # replaces the client's
     omit_deadline: bool = False
     # The positions of the operations that require a revision. A write of one key has position 0.
     requires_revision: tuple[int, ...] = ()
@@ -72,8 +72,26 @@ def seconds(duration: Duration) -> float:
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
-def encode_duration(duration: Duration | None) -> str | None:
-    return None if duration is None else f"{seconds(duration):.9f}".rstrip("0").rstrip(".") + "s"
+def encode_duration(duration: float) -> str:
+    return f"{duration:.3f}".rstrip("0").rstrip(".") + "s"
+
+
+def encode_ttl(ttl: Duration | None) -> str | None:
+    if ttl is None:
+        return None
+    # To the API, 0 means no expiry. Here it is more likely the rest of a time that has run out.
+    if not seconds(ttl) >= 1:
+        raise InvalidArgumentError(f"ttl is {ttl}: use at least 1 s, or math.inf for no expiry")
+    return "0" if seconds(ttl) == math.inf else encode_duration(seconds(ttl))
+
+
+def condition(name: str, value: str | Unset) -> str | None:
+    """Return the value of an option such as if_match, or None if it was left out."""
+    if value is UNSET:
+        return None
+    if not isinstance(value, str):
+        raise InvalidArgumentError(f"{name} is {value!r}: give it a context, or leave it out")
+    return value
 
 
 def key_bytes(key: Key) -> bytes:
@@ -102,11 +120,12 @@ def decode_key(key: str | Document) -> str:
 
 
 def bucket_path(bucket: str, endpoint: str = "kv") -> str:
-    if not _PLAIN_SEGMENT.fullmatch(bucket):
+    if not isinstance(bucket, str) or not _PLAIN_SEGMENT.fullmatch(bucket):
         raise InvalidArgumentError(
             f"{bucket!r} is not a valid bucket name: use A-Z a-z 0-9 . _ -, but not . or .. alone"
         )
-    return f"/v1/{endpoint}/{bucket}"
+    # Formatting the member of a (str, Enum) class would give its name instead of its value.
+    return "/".join(("/v1", endpoint, bucket))
 
 
 def key_request(method: str, bucket: str, key: Key, **query: object) -> Request:
@@ -146,21 +165,8 @@ def encode_query(query: dict[str, Any]) -> str:
 
 
 def encode_json(value: object) -> bytes:
-    # An unpaired surrogate can occur only in a string, where its escape is valid JSON.
+    """Encode a part of a request. The application's values go through a ValueEncoder instead."""
     return _ENCODER.encode(value).encode("utf-8", "backslashreplace")
-
-
-def encode_value(value: object, content_type: str | None = None) -> bytes:
-    """Return the bytes to store. Without a content type, the node detects one from them."""
-    if isinstance(value, (bytes, bytearray, memoryview)):
-        return bytes(value)
-    if content_type is None or is_json(content_type):
-        return encode_json(value)
-    if isinstance(value, str):
-        return value.encode()
-    raise InvalidArgumentError(
-        f"a value with the content type {content_type!r} must be str or bytes"
-    )
 
 
 def parse(body: bytes) -> Document:
@@ -208,13 +214,19 @@ def _scan_value(text: str, start: int) -> tuple[Any, int]:
         raise ValueError("a value is incomplete") from None
 
 
-def decode_object(bucket: str, key: Key, document: Document) -> Object:
-    return Object(
+def decode_entry(bucket: str, key: Key, document: Document) -> Entry:
+    return Entry(
         bucket=bucket,
         key=key_text(key),
         context=document.get("context", ""),
         versions=[_decode_version(version) for version in document.get("values", ())],
         receipt=_decode_receipt(document["receipt"]) if "receipt" in document else None,
+    )
+
+
+def decode_write(bucket: str, key: Key, document: Document) -> WriteResult:
+    return WriteResult(
+        **vars(decode_entry(bucket, key, document)),
         expires=_decode_time(document.get("expires")),
         replayed=document.get("replayed", False),
     )
@@ -241,6 +253,7 @@ def _decode_version(document: Document) -> Version:
         version=document.get("version", ""),
         modified=_decode_time(document.get("modified")),
         expires=_decode_time(document.get("expires")),
+        _exact_expires=document.get("expires"),
     )
     if decoded is not None:
         version.value = decoded

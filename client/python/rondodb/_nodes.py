@@ -1,19 +1,14 @@
 """What the client knows about each node, and the order in which it tries them."""
 
 import ipaddress
-import os
 import random
-import ssl
-import threading
 import time
-from contextlib import suppress
 from urllib.parse import urlsplit
 
 from ._errors import InvalidArgumentError
-from ._runtime import Connection, Runtime
+from ._runtime import Connection
 
 _UNRESPONSIVE_PENALTY = 30  # seconds for which a node that did not answer ranks behind all others
-_MAX_IDLE_CONNECTIONS = 64
 
 
 def base_url(address: str, default_scheme: str) -> str:
@@ -45,19 +40,14 @@ def is_confidential(url: str) -> bool:
 
 
 class Node:
-    """One address with its idle connections. It is safe for concurrent use."""
+    """One address. It is safe for concurrent use."""
 
-    def __init__(self, url: str, runtime: Runtime, tls: ssl.SSLContext) -> None:
+    def __init__(self, url: str) -> None:
         self.url = url
         self.clock_offset = 0.0  # the node's clock minus this machine's
         self.silent_until = 0.0  # the end of its _UNRESPONSIVE_PENALTY
         # For each attempt that waits for a response, the time at which it counts as silence.
         self.waiting: dict[Connection, float] = {}
-        self.generation = 0  # connections of earlier generations are not reused
-        self._runtime = runtime
-        self._tls = tls
-        self._idle: list[Connection] = []
-        self._pid = os.getpid()
 
     def observe_clock(self, date: float, sent: float) -> None:
         """Correct the offset if it contradicts a Date header, which is rounded down to a second."""
@@ -73,31 +63,6 @@ class Node:
             self.waiting.pop(connection, None)
         return bool(overdue)
 
-    def acquire(self) -> Connection:
-        if self._pid != os.getpid():  # after a fork, the sockets belong to the parent
-            self._idle = []
-            self._pid = os.getpid()
-        try:
-            return self._idle.pop()
-        except IndexError:
-            return self._runtime.connection(self._tls)
-
-    async def release(self, connection: Connection, generation: int) -> None:
-        if generation == self.generation and len(self._idle) < _MAX_IDLE_CONNECTIONS:
-            self._idle.append(connection)
-        else:
-            await connection.close()
-
-    async def disconnect(self) -> None:
-        """Close the idle connections now, and the others when their requests end."""
-        self.generation += 1
-        closing = []
-        with suppress(IndexError):  # other threads also take connections
-            while True:
-                closing.append(self._idle.pop())
-        for connection in closing:
-            await connection.close()
-
 
 class Rotation:
     """Decides in which order requests try the nodes. It is safe for concurrent use.
@@ -107,22 +72,31 @@ class Rotation:
     """
 
     def __init__(self, nodes: list[Node]) -> None:
-        self.first = random.choice(nodes)
         self._nodes = nodes
-        self._mutex = threading.Lock()
+        self.restart()
+
+    def restart(self) -> None:
+        """Start at a random node, so that processes with the same list do not all load one."""
+        self.first = random.choice(self._nodes)
+        for node in self._nodes:
+            node.waiting.clear()
 
     def order(self) -> list[Node]:
-        start = self._nodes.index(self.first)
-        others = self._nodes[start + 1 :] + self._nodes[:start]
-        now = time.monotonic()
-        return [self._nodes[start], *sorted(others, key=lambda node: now < node.silent_until)]
+        first = self.first
+        return [first, *self._after(first)]
 
     def demote(self, node: Node) -> None:
         """Make later requests start at another node, unless they have left this one already."""
-        with self._mutex:
-            if self.first is node and len(self._nodes) > 1:
-                self.first = self.order()[1]
+        # Threads that get here together choose the same node, so this needs no mutex.
+        if self.first is node and len(self._nodes) > 1:
+            self.first = self._after(node)[0]
 
     def demote_unresponsive(self, node: Node) -> None:
         node.silent_until = time.monotonic() + _UNRESPONSIVE_PENALTY
         self.demote(node)
+
+    def _after(self, node: Node) -> list[Node]:
+        start = self._nodes.index(node)
+        others = self._nodes[start + 1 :] + self._nodes[:start]
+        now = time.monotonic()
+        return sorted(others, key=lambda other: now < other.silent_until)

@@ -1,0 +1,896 @@
+"""The calls of the client. Client runs the same code with another Runtime."""
+
+import asyncio
+import base64
+import copy
+import math
+import os
+import ssl
+import time
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Sequence,
+)
+from contextlib import asynccontextmanager
+from typing import Any, Literal, TypeVar, overload
+
+from ._errors import (
+    InvalidArgumentError,
+    LockLostError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    PreconditionFailedError,
+    RondoError,
+    from_problem,
+    is_deadline_refusal,
+    result_expired,
+)
+from ._failover import MAX_TRIES, NETWORK_ERRORS, Cluster, network_error
+from ._idempotency import SenderPool
+from ._limiter import Call
+from ._listing import Watcher, log_watch_error, paginate, read_page
+from ._lock import AsyncLock, Streaks
+from ._model import UNSET, Duration, Entry, Key, Level, Page, TxnResult, Unset, WriteResult
+from ._nodes import base_url, is_confidential
+from ._operations import (
+    Delete,
+    Get,
+    Operation,
+    Patch,
+    Txn,
+    decode_result,
+    encode_operation,
+    is_write,
+    replayed_result,
+)
+from ._runtime import AsyncioRuntime, Runtime
+from ._session import Session
+from ._tls import Trust
+from ._values import ValueEncoder
+from ._version import VERSION
+from ._wire import (
+    Document,
+    Request,
+    bucket_path,
+    condition,
+    decode_entry,
+    decode_write,
+    encode_json,
+    encode_ttl,
+    is_revision,
+    key_request,
+    key_text,
+    seconds,
+    set_header,
+)
+
+T = TypeVar("T")
+
+# Within the class, "list" names a method.
+Entries = list[Entry]
+BatchResults = list[Entry | WriteResult | RondoError]
+
+DEFAULT_MAX_IN_FLIGHT = 64
+_MAX_BATCH = 1000
+
+
+class AsyncClient:
+    """A client for asyncio. It connects on demand, in each event loop and process that uses it.
+
+    Cancelling a write leaves its outcome unknown.
+
+    Args:
+        nodes: Addresses in the form "host", "host:port" or "https://host:port", as a list or
+            separated by commas. The default port is 7070.
+        timeout: Limits each call, with all its retries and its wait for max_in_flight. The default
+            is 15 s, which do not run while the call is in a queue that moves.
+        max_in_flight: Limits the concurrent requests. Further calls wait. Watches do not count,
+            and the renewals and long polls of locks each have a limit of the same size.
+        user, password: The credentials. The password alone is enough.
+        ca_file: The certificates to trust in place of the system's, such as the output of
+            "rondo ca". It makes HTTPS the default, and addresses with http:// are then refused.
+        tls: Like ca_file, for full control.
+        plain_http: Allows sending the password to other machines without TLS.
+        json_default: Converts objects that JSON lacks, such as a datetime, like the argument
+            "default" of json.dumps. They are read back as what it has returned.
+    """
+
+    _runtime: Runtime = AsyncioRuntime()
+
+    def __init__(
+        self,
+        nodes: str | Sequence[str] = "127.0.0.1",
+        *,
+        timeout: Duration | None = None,
+        max_in_flight: int = DEFAULT_MAX_IN_FLIGHT,
+        user: str | None = None,
+        password: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+        tls: ssl.SSLContext | None = None,
+        plain_http: bool = False,
+        json_default: Callable[[Any], object] | None = None,
+    ) -> None:
+        if not nodes:
+            raise InvalidArgumentError("nodes is empty: list at least one address")
+        needs_https = tls is not None or ca_file is not None
+        addresses = (nodes if isinstance(nodes, str) else ",".join(nodes)).split(",")
+        urls = [base_url(address, "https" if needs_https else "http") for address in addresses]
+        if needs_https and any(url.startswith("http:") for url in urls):
+            raise InvalidArgumentError(
+                "TLS is configured, but an address is not encrypted: use https://"
+            )
+        limit = None if timeout is None else seconds(timeout)
+        if limit is not None and not 0 < limit < math.inf:
+            raise InvalidArgumentError("timeout must be positive and finite, or None")
+        if not isinstance(max_in_flight, int) or max_in_flight < 1:
+            raise InvalidArgumentError("max_in_flight must be a positive integer")
+
+        headers = {"User-Agent": f"rondo-python/{VERSION}"}
+        if user is not None or password is not None:
+            headers["Authorization"] = _authorization(user, password)
+            if not plain_http and not all(map(is_confidential, urls)):
+                raise InvalidArgumentError(
+                    "the password would cross the network without encryption: use https://"
+                )
+        trust = Trust(tls, ca_file, any(url.startswith("https:") for url in urls))
+
+        self._cluster = Cluster(self._runtime, urls, trust, headers, limit, max_in_flight)
+        self._encoder = ValueEncoder(json_default)
+        self._senders = SenderPool(self._cluster)
+        self._streaks: Streaks = {}
+        self._session: Session | None = None
+        self._call: Call | None = None  # see _begin_call
+
+    async def __aenter__(self) -> "AsyncClient":
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """End the watches, finish releasing locks, and close the connections.
+
+        That includes those of sessions. Other calls in progress are not interrupted.
+        """
+        await self._cluster.pool().close()
+
+    def session(self) -> "AsyncClient":
+        """Return a client that carries each key's context from call to call.
+
+        It reads its own writes at any level, and its writes replace only what it has seen. In a
+        linearizable bucket, a put or delete of a key that has changed since therefore raises
+        PreconditionFailedError. Patches have no such condition.
+
+        Calls for the same key must not overlap. It grows with each key: use one per user or task.
+        """
+        session = copy.copy(self)
+        session._session = Session()
+        return session
+
+    async def get(
+        self,
+        bucket: str,
+        key: Key,
+        *,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+        context: str | Unset = UNSET,
+        full_receipt: bool = False,
+    ) -> Entry:
+        """Read a key with all its versions. A missing key has none, which is not an error.
+
+        Args:
+            r: How many replicas must respond.
+            sloppy: Whether fallback replicas may stand in for those that are down.
+            context: Return a state at least as new as the result that had this context.
+            full_receipt: Add each replica's result to the receipt.
+        """
+        request = key_request("GET", bucket, key, r=r, **_parameters(sloppy, full_receipt))
+        set_header(request, "Rondo-Context", self._context(bucket, key, context))
+        try:
+            document = await self._send(request)
+        except NotAppliedError as error:
+            if error.code != "key_not_found":
+                raise
+            document = error.problem
+        entry = decode_entry(bucket, key, document)
+        self._remember(entry, is_absent=not entry.exists)
+        return entry
+
+    async def put(
+        self,
+        bucket: str,
+        key: Key,
+        value: object,
+        *,
+        w: Level | None = None,
+        dw: Level | None = None,
+        sloppy: bool | None = None,
+        ttl: Duration | None = None,
+        content_type: str | None = None,
+        context: str | Unset = UNSET,
+        if_absent: bool = False,
+        if_match: str | Unset = UNSET,
+        once: bool = False,
+        return_value: bool = False,
+        full_receipt: bool = False,
+    ) -> WriteResult:
+        """Write a value: bytes as they are, and anything else as JSON.
+
+        It refuses what would come back as another type, such as a tuple or an int as a dict key.
+
+        Args:
+            w, dw: How many replicas must acknowledge the write, and have it on disk.
+            ttl: The time to live, at least 1 s, or math.inf. The default is the bucket's setting.
+            content_type: Replaces application/json, or for bytes application/octet-stream. With a
+                type such as text/csv, a str is stored as text.
+            context: Replace only the versions of the result that had this context.
+            if_absent, if_match: In a linearizable bucket, raise PreconditionFailedError unless the
+                key does not exist, or still has this context (any, for EXISTS). Both imply once.
+            once: In a linearizable bucket, retry with an idempotency key.
+            return_value: Return the resulting versions. See also ResultExpiredError.
+        """
+        query = _parameters(sloppy, full_receipt, return_value)
+        request = key_request("PUT", bucket, key, w=w, dw=dw, ttl=encode_ttl(ttl), **query)
+        self._set_value(request, value, content_type)
+        return await self._write(bucket, key, request, context, if_absent, if_match, once)
+
+    async def patch(
+        self,
+        bucket: str,
+        key: Key,
+        patch: dict[str, Any] | bytes,
+        *,
+        w: Level | None = None,
+        dw: Level | None = None,
+        sloppy: bool | None = None,
+        ttl: Duration | None = None,
+        context: str | Unset = UNSET,
+        if_absent: bool = False,
+        if_match: str | Unset = UNSET,
+        once: bool = False,
+        return_value: bool = False,
+        full_receipt: bool = False,
+    ) -> WriteResult:
+        """Change fields of a JSON object in a merge or linearizable bucket. See put for options.
+
+        None removes a field, and {"$add": n} increments a counter. In a linearizable bucket,
+        "$min" and "$max" next to "$add" limit the result, or OutOfBoundsError is raised.
+        """
+        query = _parameters(sloppy, full_receipt, return_value)
+        request = key_request("PATCH", bucket, key, w=w, dw=dw, ttl=encode_ttl(ttl), **query)
+        request.body = self._encoder.encode_patch(patch)
+        return await self._write(bucket, key, request, context, if_absent, if_match, once)
+
+    async def delete(
+        self,
+        bucket: str,
+        key: Key,
+        *,
+        w: Level | None = None,
+        dw: Level | None = None,
+        sloppy: bool | None = None,
+        context: str | Unset = UNSET,
+        if_match: str | Unset = UNSET,
+        once: bool = False,
+        return_value: bool = False,
+        full_receipt: bool = False,
+    ) -> WriteResult:
+        """Delete a key, if it exists. See put for options."""
+        query = _parameters(sloppy, full_receipt, return_value)
+        request = key_request("DELETE", bucket, key, w=w, dw=dw, **query)
+        return await self._write(bucket, key, request, context, False, if_match, once)
+
+    async def update(
+        self,
+        bucket: str,
+        key: Key,
+        merge: Callable[[Entry], object],
+        *,
+        r: Level | None = None,
+        w: Level | None = None,
+        dw: Level | None = None,
+        sloppy: bool | None = None,
+        ttl: Duration | None = None,
+        content_type: str | None = None,
+        once: bool = False,
+        return_value: bool = False,
+        full_receipt: bool = False,
+    ) -> WriteResult:
+        """Read a key, and replace all its versions with what merge returns for it.
+
+        The value keeps its content type and its expiry, unless content_type or ttl is set. Of
+        siblings, those are the type of the newest, and the latest expiry.
+
+        In a linearizable bucket, this is a compare-and-set loop. merge is called again only if its
+        result was certainly not applied. It may return None only for a value that is null already.
+        If it raises an exception, nothing is written. See get and put for options.
+        """
+        query = {"w": w, "dw": dw} | _parameters(sloppy, full_receipt, return_value)
+        lifetime = {} if ttl is None else {"ttl": encode_ttl(ttl)}
+        db = self._begin_call()
+        tries = 0
+        while True:
+            try:
+                current = await db.get(bucket, key, r=r, sloppy=sloppy)
+            except NotAppliedError as error:
+                tries += 1
+                await db._retry_or_raise(tries, error)
+                continue
+
+            kept_type = current.versions[0].content_type if current else None
+            request = key_request("PUT", bucket, key, **query, **(lifetime or _expiry_of(current)))
+            context = current.context
+            was_null = any(version.data.strip() == b"null" for version in current.versions)
+            value = await self._runtime.resolve(merge(current))
+            if value is None and not was_null:  # a forgotten return must not erase the value
+                raise InvalidArgumentError("merge returned None: return the new value")
+            self._set_value(request, value, kept_type if content_type is None else content_type)
+            try:
+                return await db._write(bucket, key, request, context, False, UNSET, once)
+            except PreconditionFailedError as conflict:
+                # Another client made progress, so a conflict does not use up a try.
+                await db._back_off_or_raise(tries, conflict)
+            except NotAppliedError as refusal:
+                tries += 1
+                await db._retry_or_raise(tries, refusal)
+
+    async def list(
+        self, bucket: str, prefix: Key = "", *, r: Level | None = None, sloppy: bool | None = None
+    ) -> AsyncGenerator[str, None]:
+        """Yield the keys that begin with prefix, in no particular order."""
+        query = {"prefix": key_text(prefix) or None, "r": r, "sloppy": sloppy}
+        async for found in paginate(self._cluster, bucket, query):
+            yield found.key
+
+    def group(
+        self,
+        bucket: str,
+        prefix: Key,
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> AsyncGenerator[Entry, None]:
+        """Yield the entries of one key group in order. The prefix must contain its delimiter.
+
+        start is inclusive and end exclusive. Both apply to the part of the key after the prefix.
+        """
+        query = {"prefix": key_text(prefix)} | _range(start, end, reverse, r, sloppy)
+        return paginate(self._cluster, bucket, query, limit)
+
+    def find(
+        self,
+        bucket: str,
+        by: str,
+        *equals: str | float,
+        start: str | float | None = None,
+        end: str | float | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> AsyncGenerator[Entry, None]:
+        """Yield the entries that match a query on a secondary index, in its order.
+
+        Args:
+            by: The index, such as "email" or "city,since".
+            equals: The values of its leading fields.
+            start, end: An inclusive and an exclusive bound for the next field.
+        """
+        query = _index_query(by, equals) | _range(start, end, reverse, r, sloppy)
+        return paginate(self._cluster, bucket, query, limit)
+
+    async def list_page(
+        self,
+        bucket: str,
+        prefix: Key = "",
+        *,
+        limit: int = 100,
+        cursor: str | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> Page:
+        """Return one page of the keys that begin with prefix, with their values.
+
+        Args:
+            limit: The size of the page, at most 1,000.
+            cursor: That of the previous page, or None for the first.
+        """
+        query = {"prefix": key_text(prefix) or None, "values": True, "r": r, "sloppy": sloppy}
+        return await read_page(self._cluster, bucket, query, limit, cursor)
+
+    async def group_page(
+        self,
+        bucket: str,
+        prefix: Key,
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        reverse: bool = False,
+        limit: int = 100,
+        cursor: str | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> Page:
+        """Return one page of what group yields. See list_page."""
+        query = {"prefix": key_text(prefix)} | _range(start, end, reverse, r, sloppy)
+        return await read_page(self._cluster, bucket, query, limit, cursor)
+
+    async def find_page(
+        self,
+        bucket: str,
+        by: str,
+        *equals: str | float,
+        start: str | float | None = None,
+        end: str | float | None = None,
+        reverse: bool = False,
+        limit: int = 100,
+        cursor: str | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> Page:
+        """Return one page of what find yields. See list_page."""
+        query = _index_query(by, equals) | _range(start, end, reverse, r, sloppy)
+        return await read_page(self._cluster, bucket, query, limit, cursor)
+
+    async def batch(
+        self,
+        bucket: str,
+        operations: Iterable[Operation],
+        *,
+        r: Level | None = None,
+        w: Level | None = None,
+        dw: Level | None = None,
+        sloppy: bool | None = None,
+        full_receipt: bool = False,
+    ) -> BatchResults:
+        """Run up to 1,000 operations on distinct keys, and return a result or an error for each.
+
+        It is not a transaction, so check every result. An error that is raised applies to all.
+        """
+        query = {"r": r, "w": w, "dw": dw} | _parameters(sloppy, full_receipt)
+        wanted = list(operations)
+        if not wanted:
+            return []
+        call = self._current_call()
+        results = await self._send_batch(bucket, wanted, query, call, omit_deadline=False)
+
+        omit_deadline = any(map(is_deadline_refusal, results))
+        for _ in range(len(self._cluster.nodes) - (0 if omit_deadline else 1)):
+            failed = [i for i, result in enumerate(results) if _can_resend(result)]
+            if not failed:
+                break
+            again = [wanted[i] for i in failed]
+            try:
+                retried = await self._send_batch(bucket, again, query, call, omit_deadline)
+            except NotAppliedError:
+                break  # the earlier errors still hold
+            except OutcomeUnknownError as error:
+                retried = [error if is_write(wanted[i]) else results[i] for i in failed]
+            for i, result in zip(failed, retried):
+                results[i] = result
+            omit_deadline = False
+        return results
+
+    async def get_all(
+        self,
+        bucket: str,
+        keys: Iterable[Key],
+        *,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> Entries:
+        """Read any number of keys in batches, and return them in order. Raise the first error."""
+        if isinstance(keys, str):
+            raise TypeError("keys is one string: pass a list of keys")
+        names = [key_text(key) for key in keys]
+        pending = list(dict.fromkeys(names))
+        found = {}
+        db = self._begin_call()
+        while part := pending[:_MAX_BATCH]:
+            results = await db.batch(bucket, map(Get, part), r=r, sloppy=sloppy)
+            has_progress = any(isinstance(result, Entry) for result in results)
+            for key, result in zip(part, results):
+                if isinstance(result, Entry):
+                    found[key] = result
+                elif isinstance(result, RondoError):
+                    if result.code != "too_large" or not has_progress:
+                        raise result
+                    pending.append(key)  # it did not fit in this response
+            del pending[: len(part)]
+            db._current_call().note_progress(time.monotonic())
+        return [found[name] for name in names]
+
+    async def commit(
+        self, operations: Iterable[tuple[str, Operation]], *, return_value: bool = False
+    ) -> TxnResult:
+        """Run up to 100 pairs of a linearizable bucket and an operation as one transaction.
+
+        Each context is a condition. The transaction is retried, and applied at most once. If a
+        retry finds it committed, requested values are lost, and ResultExpiredError is raised.
+        """
+        steps = list(operations)
+        request = self._txn_request(steps, return_value)
+        document = await self._send(request, once=not request.read_only)
+        txn = TxnResult([], document.get("revision"), document.get("replayed", False))
+        if txn.replayed:
+            document["results"] = [replayed_result(op, document["revision"]) for _, op in steps]
+        for (bucket, operation), entry in zip(steps, document["results"], strict=True):
+            result = decode_result(bucket, operation, entry)
+            txn.results.append(result)
+            if result.context:
+                self._remember(result, is_absent=_is_absent(operation, result))
+        if txn.replayed and (return_value or any(isinstance(op, Get) for _, op in steps)):
+            raise result_expired(txn)
+        return txn
+
+    @overload
+    async def transact(
+        self, keys: Iterable[tuple[str, Key]], function: Callable[[Txn], Awaitable[T]]
+    ) -> T:
+        ...
+
+    @overload
+    async def transact(self, keys: Iterable[tuple[str, Key]], function: Callable[[Txn], T]) -> T:
+        ...
+
+    async def transact(
+        self, keys: Iterable[tuple[str, Key]], function: Callable[[Txn], Any]
+    ) -> Any:
+        """Read (bucket, key) pairs at one instant, commit function's writes, and return its result.
+
+        If one of the keys has changed meanwhile, function is called again, so it must have no side
+        effects. If it raises an exception, nothing is written.
+        """
+        gets = list(dict.fromkeys((bucket, Get(key_text(key))) for bucket, key in keys))
+        db = self._begin_call()
+        conflicts = 0
+        while True:
+            txn = Txn(await db._read_snapshot(gets) if gets else [], self._encoder)
+            result = await self._runtime.resolve(function(txn))
+            txn._ended = True
+            if not any(map(is_write, txn._operations.values())):
+                return result  # the read was a transaction itself
+            try:
+                await db.commit((bucket, op) for (bucket, _), op in txn._operations.items())
+                return result
+            except NotAppliedError as error:
+                if not any(
+                    failed["code"] == "precondition_failed" and failed["index"] < len(gets)
+                    for failed in error.problem.get("failed", ())
+                ):
+                    raise  # a bound, or a session's condition on another key, would only fail again
+                conflicts += 1
+                await db._back_off_or_raise(conflicts, error)
+
+    def watch(
+        self,
+        bucket: str,
+        prefix: Key = "",
+        *,
+        r: Level | None = None,
+        on_error: Callable[[RondoError], object] = log_watch_error,
+        on_ready: Callable[[], object] | None = None,
+    ) -> AsyncGenerator[Entry, None]:
+        """Yield all keys that begin with prefix, and then each one when it changes or is deleted.
+
+        Changes may be coalesced, but the final state of a key always arrives, even if nodes fail.
+        The watch ends when the caller leaves the loop, or with close.
+
+        Args:
+            on_error: Is called while no node can serve the watch, which retries unless it raises.
+            on_ready: Is called once, when the loop has received all existing keys, if any.
+        """
+        query = {"prefix": key_text(prefix) or None, "r": r}
+        return Watcher(self._cluster, bucket, query).run(on_error, on_ready)
+
+    @asynccontextmanager
+    async def lock(
+        self,
+        bucket: str,
+        key: Key,
+        value: object = b"",
+        *,
+        ttl: Duration = 30,
+        wait: Duration = math.inf,
+    ) -> AsyncIterator[AsyncLock]:
+        """Hold and renew a lock in a linearizable bucket for the duration of a with block.
+
+        The end of the block raises LockLostError if another client may have held the lock. A
+        cancellation at any point releases it.
+
+        Args:
+            value: Tells others who holds the lock.
+            ttl: How long the lock outlives a holder that has died, at least 1 s.
+            wait: When to stop trying, and raise LockHeldError or the error of the last attempt.
+                With 0, there is one attempt. The client's timeout limits only each attempt.
+        """
+        if not seconds(wait) >= 0:
+            raise InvalidArgumentError(f"wait is {wait}: use 0 to try once, or a positive duration")
+        name = (bucket, key_text(key))
+        encoded = self._encoder.encode(value, None)
+        lock = AsyncLock(self._senders, self._streaks, name, encoded, seconds(ttl))
+        await lock._acquire(seconds(wait))
+        try:
+            yield lock
+        except asyncio.CancelledError:
+            await lock._release_after_cancellation()
+            raise
+        except BaseException as error:
+            try:
+                await lock._release()
+            except LockLostError as lost:
+                error.add_note(str(lost))  # it must not replace the block's own exception
+            raise
+        await lock._release()
+
+    async def configure_bucket(
+        self,
+        bucket: str,
+        *,
+        consistency: Literal["linearizable", "quorum"] | None = None,
+        resolve: Literal["siblings", "lww", "merge"] | None = None,
+        ttl: Duration | None = None,
+        group: str | None = None,
+        index: Sequence[str] | None = None,
+        n: int | None = None,
+        r: Level | None = None,
+        w: Level | None = None,
+        dw: Level | None = None,
+        sloppy: bool | None = None,
+        backup: bool | None = None,
+    ) -> dict[str, Any]:
+        """Change the given settings of a bucket, and return all of them. It needs the manage grant.
+
+        Repeating it changes nothing, so an application can call it whenever it starts. n, group,
+        consistency and resolve="merge" must be set before the first write to the bucket.
+        """
+        settings = {
+            "consistency": consistency,
+            "resolve": resolve,
+            "ttl": encode_ttl(ttl),
+            "group": group,
+            "index": index,
+            "n": n,
+            "r": r,
+            "w": w,
+            "dw": dw,
+            "sloppy": sloppy,
+            "backup": backup,
+        }
+        body = encode_json({name: value for name, value in settings.items() if value is not None})
+        return await self._send(Request("PATCH", bucket_path(bucket, "buckets"), {}, body=body))
+
+    async def drop_bucket(self, bucket: str) -> None:
+        """Permanently remove a bucket with its keys and settings. It needs the manage grant."""
+        await self._send(Request("DELETE", bucket_path(bucket, "buckets"), {"drop": True}))
+        if self._session:
+            self._session.forget(bucket)  # nodes reject the contexts of a dropped bucket
+
+    async def delete_prefix(self, bucket: str, prefix: Key) -> int:
+        """Delete all keys that begin with prefix, which must not be empty, and return their number.
+
+        It is not atomic: after OutcomeUnknownError, call it again to delete the rest. Unless the
+        client has a timeout, it continues for as long as it makes progress.
+        """
+        if not key_text(prefix):
+            raise InvalidArgumentError("the prefix is empty: to delete all keys, use drop_bucket")
+        # The node stops when the connection is closed.
+        request = Request(
+            "DELETE", bucket_path(bucket), {"prefix": prefix}, streaming=True, omit_deadline=True
+        )
+        call = self._current_call()
+        with await self._cluster.pool().requests.acquire(call):
+            reply = await self._cluster.send_round(request, call.deadline)
+            call.note_progress(time.monotonic())  # the headers come with the first line
+            progress: Document = {}
+            try:
+                async for progress in reply.documents(call):
+                    call.note_progress(time.monotonic())
+                    if time.monotonic() >= call.deadline and not progress.get("done"):
+                        raise TimeoutError("timed out")
+            except (*NETWORK_ERRORS, ValueError) as error:
+                raise network_error(reply.node, request, error) from error
+            finally:
+                reply.connection.close()
+        if not progress.get("ok"):
+            reason = progress.get("error", "the response has ended early")
+            detail = f"not all keys were deleted; call delete_prefix again: {reason}"
+            incomplete = OutcomeUnknownError(detail, {"code": "incomplete"})
+            incomplete.temporary = True
+            raise incomplete
+        return int(progress["deleted"])
+
+    def _begin_call(self) -> "AsyncClient":
+        """Return a client whose requests all belong to one new call, and share its deadline."""
+        db = copy.copy(self)
+        db._call = self._cluster.new_call()
+        return db
+
+    def _current_call(self) -> Call:
+        return self._call or self._cluster.new_call()
+
+    def _context(
+        self, bucket: str, key: Key, explicit: str | Unset, *, for_patch: bool = False
+    ) -> str | None:
+        if explicit is not UNSET or self._session is None:
+            return condition("context", explicit)
+        return self._session.context(bucket, key, for_patch=for_patch)
+
+    def _operation_context(self, bucket: str, operation: Operation) -> str | None:
+        for_patch = isinstance(operation, Patch)
+        return self._context(bucket, operation.key, operation.context, for_patch=for_patch)
+
+    def _remember(self, result: Entry | WriteResult, *, is_absent: bool) -> None:
+        if self._session:
+            self._session.remember(result.bucket, result.key, result.context, is_absent=is_absent)
+
+    def _set_value(self, request: Request, value: object, content_type: str | None) -> None:
+        request.body, content_type = self._encoder.encode(value, content_type)
+        set_header(request, "Content-Type", content_type)
+
+    async def _send(self, request: Request, *, once: bool = False) -> Document:
+        call = self._current_call()
+        if not once:
+            return (await self._cluster.send(request, call)).document
+        # The slot comes first, so that the idempotency key does not age in the queue.
+        with await self._cluster.pool().requests.acquire(call):
+            sender = self._senders.take()
+            try:
+                return await sender.send(request, call.deadline)
+            finally:
+                self._senders.give_back(sender)
+
+    async def _write(
+        self,
+        bucket: str,
+        key: Key,
+        request: Request,
+        explicit_context: str | Unset,
+        if_absent: bool,
+        if_match: str | Unset,
+        once: bool,
+    ) -> WriteResult:
+        required = condition("if_match", if_match)
+        is_conditional = if_absent or required is not None
+        if is_conditional:
+            context = condition("context", explicit_context)
+        else:
+            for_patch = request.method == "PATCH"
+            context = self._context(bucket, key, explicit_context, for_patch=for_patch)
+        set_header(request, "Rondo-Context", context)
+        set_header(request, "If-None-Match", "*" if if_absent else None)
+        set_header(request, "If-Match", None if required is None else '"' + required + '"')
+        if is_revision(context) or is_revision(required):
+            request.requires_revision = (0,)
+
+        document = await self._send(request, once=once or is_conditional or is_revision(context))
+        result = decode_write(bucket, key, document)
+        self._remember(result, is_absent=request.method == "DELETE")
+        if document.get("result_expired"):
+            raise result_expired(result)
+        return result
+
+    async def _retry_or_raise(self, tries: int, error: RondoError) -> None:
+        if tries >= MAX_TRIES or not (error.temporary or error.code == "too_many_siblings"):
+            raise error
+        await self._back_off_or_raise(tries, error)
+
+    async def _back_off_or_raise(self, tries: int, error: RondoError) -> None:
+        if not await self._cluster.back_off(tries, error, self._current_call().deadline):
+            raise error
+
+    async def _send_batch(
+        self,
+        bucket: str,
+        operations: Sequence[Operation],
+        query: dict[str, Any],
+        call: Call,
+        omit_deadline: bool,
+    ) -> BatchResults:
+        request = Request("POST", bucket_path(bucket), query, omit_deadline=omit_deadline)
+        request.read_only = not any(map(is_write, operations))
+        request.body = b"[%b]" % b",".join(
+            encode_operation(self._encoder, operation, self._operation_context(bucket, operation))
+            for operation in operations
+        )
+        reply = await self._cluster.send(request, call)
+        results: BatchResults = []
+        for operation, entry in zip(operations, reply.document["results"], strict=True):
+            if entry["status"] == 200 or entry.get("code") == "key_not_found":
+                result = decode_result(bucket, operation, entry)
+                self._remember(result, is_absent=_is_absent(operation, result))
+                results.append(result)
+            else:
+                results.append(from_problem(entry, read_only=not is_write(operation)))
+            if entry["status"] >= 500:  # a partitioned node answers the batch itself with 200
+                self._cluster.rotation.demote(reply.node)
+        return results
+
+    def _txn_request(self, steps: Sequence[tuple[str, Operation]], return_value: bool) -> Request:
+        request = Request("POST", "/v1/txn", _parameters(return_value=return_value), read_only=True)
+        encoded = []
+        for position, (bucket, operation) in enumerate(steps):
+            if is_write(operation):
+                request.read_only = False
+                context = self._operation_context(bucket, operation)
+            else:
+                context = condition("context", operation.context)
+            if is_revision(context):
+                request.requires_revision += (position,)
+            encoded.append(encode_operation(self._encoder, operation, context, bucket))
+        request.body = b"[%b]" % b",".join(encoded)
+        return request
+
+    async def _read_snapshot(self, gets: Sequence[tuple[str, Get]]) -> Entries:
+        tries = 0
+        while True:
+            tries += 1
+            try:
+                results = (await self.commit(gets)).results
+                return [result for result in results if isinstance(result, Entry)]
+            except NotAppliedError as error:
+                await self._retry_or_raise(tries, error)
+
+
+def _authorization(user: str | None, password: str | None) -> str:
+    if not password:
+        raise InvalidArgumentError(
+            "the password is empty: for anonymous access, leave out user and password"
+        )
+    if "\n" in password or "\r" in password:
+        raise InvalidArgumentError("the password has a line break: if it is from a file, strip it")
+    if user is None:
+        if not (password.isascii() and password.isprintable()):
+            raise InvalidArgumentError("the password is not printable ASCII: set user too")
+        return "Bearer " + password
+    if not user or ":" in user:
+        raise InvalidArgumentError("a user name must not be empty, or contain a colon")
+    return "Basic " + base64.b64encode(":".join((user, password)).encode()).decode()
+
+
+def _parameters(
+    sloppy: bool | None = None, full_receipt: bool = False, return_value: bool = False
+) -> dict[str, Any]:
+    return {
+        "sloppy": sloppy,
+        "receipt": "full" if full_receipt else None,
+        "return": "value" if return_value else None,
+    }
+
+
+def _range(
+    start: object, end: object, reverse: bool, r: Level | None, sloppy: bool | None
+) -> dict[str, Any]:
+    return {"from": start, "to": end, "reverse": reverse, "values": True, "r": r, "sloppy": sloppy}
+
+
+def _index_query(by: str, equals: tuple[str | float, ...]) -> dict[str, Any]:
+    for value in equals:
+        if not isinstance(value, (str, int, float)):
+            raise InvalidArgumentError(f"cannot find {value!r}: use a str, a number or a bool")
+    return {"by": by, "is": equals}
+
+
+def _expiry_of(entry: Entry) -> dict[str, Any]:
+    """Return the parameters with which a put keeps the latest expiry of an entry's versions."""
+    if not entry.exists:
+        return {}
+    latest = max(entry.versions, key=lambda v: v.expires.timestamp() if v.expires else math.inf)
+    return {"expires": latest._exact_expires} if latest.expires else {"ttl": encode_ttl(math.inf)}
+
+
+def _is_absent(operation: Operation, result: Entry | WriteResult) -> bool:
+    return not result.exists if isinstance(result, Entry) else isinstance(operation, Delete)
+
+
+def _can_resend(result: Entry | WriteResult | RondoError) -> bool:
+    return isinstance(result, NotAppliedError) and result.status >= 500

@@ -1,0 +1,108 @@
+"""The deadline of a call, and the limit on requests in flight."""
+
+import math
+import threading
+import time
+from collections import OrderedDict
+from dataclasses import dataclass
+
+from ._errors import RondoError, not_sent
+from ._runtime import Event, Runtime
+
+DEFAULT_TIMEOUT = 15.0
+
+
+@dataclass
+class Call:
+    """One call of the application, with all its requests and retries."""
+
+    deadline: float  # a value of time.monotonic
+    has_default_limit: bool = False  # the application has set no timeout
+    has_started: bool = False  # it has had a slot
+
+    def note_progress(self, at: float) -> None:
+        """Restart the default time limit, which is there to end calls that get nowhere."""
+        if self.has_default_limit:
+            self.deadline = max(self.deadline, at + DEFAULT_TIMEOUT)
+
+
+class Limiter:
+    """Limits the requests in flight. It is safe for concurrent use."""
+
+    def __init__(self, runtime: Runtime, slots: int) -> None:
+        self._runtime = runtime
+        self._mutex = threading.Lock()  # guards the fields below, and is never held during a wait
+        self._free = slots
+        self._last_served = -math.inf  # when a node last served a request
+        # Calls that have started go first: otherwise, the write of an update would wait behind a
+        # whole burst, and its read would be out of date.
+        self._started: OrderedDict[Event, None] = OrderedDict()
+        self._fresh: OrderedDict[Event, None] = OrderedDict()
+
+    def try_acquire(self) -> "Slot | None":
+        with self._mutex:
+            if self._free == 0:
+                return None
+            self._free -= 1
+        return Slot(self)
+
+    async def acquire(self, call: Call) -> "Slot":
+        """Wait for a slot until the call's deadline. Use the result in a with statement."""
+        if time.monotonic() >= call.deadline:
+            raise not_sent()
+        slot = self.try_acquire() or await self._wait(call)
+        call.has_started = True
+        return slot
+
+    def release(self, *, was_served: bool) -> None:
+        with self._mutex:
+            if was_served:
+                self._last_served = time.monotonic()
+            self._pass_on()
+
+    async def _wait(self, call: Call) -> "Slot":
+        queue = self._started if call.has_started else self._fresh
+        granted = self._runtime.event()
+        with self._mutex:
+            queue[granted] = None
+            if self._free > 0:  # it was released a moment ago
+                self._free -= 1
+                self._pass_on()
+        try:
+            while True:
+                has_slot = await granted.wait(call.deadline - time.monotonic())
+                if not call.has_started:
+                    call.note_progress(self._last_served)
+                if time.monotonic() >= call.deadline:
+                    raise not_sent()
+                if has_slot:
+                    return Slot(self)
+        except BaseException:
+            with self._mutex:
+                if granted in queue:
+                    del queue[granted]
+                else:
+                    self._pass_on()
+            raise
+
+    def _pass_on(self) -> None:
+        """Give a slot to the next waiter, or free it. The caller holds the mutex."""
+        if queue := self._started or self._fresh:
+            granted, _ = queue.popitem(last=False)
+            granted.set()
+        else:
+            self._free += 1
+
+
+class Slot:
+    """The permission to have one request in flight, until the end of a with block."""
+
+    def __init__(self, limiter: Limiter) -> None:
+        self._limiter = limiter
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        is_answer = isinstance(error, RondoError) and 0 < error.status < 500
+        self._limiter.release(was_served=error is None or is_answer)

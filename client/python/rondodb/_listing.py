@@ -1,0 +1,172 @@
+"""Listings, and watches, which list all keys whenever they may have missed a change."""
+
+import logging
+import sys
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import Any
+
+from ._errors import InvalidArgumentError, RondoError
+from ._failover import NETWORK_ERRORS, Cluster, Reply, network_error
+from ._model import NO_CONTEXT, Entry, Page
+from ._wire import Document, Request, bucket_path, decode_entry, decode_key
+
+_KEYS_PER_PAGE = 1000
+_ENTRIES_PER_PAGE = 200
+
+
+async def read_page(
+    cluster: Cluster, bucket: str, query: dict[str, Any], limit: int, cursor: str | None
+) -> Page:
+    """Return one page of a listing. Without the parameter "values", its entries have only keys."""
+    parameters = query | {"limit": limit, "cursor": cursor}
+    request = Request("GET", bucket_path(bucket), parameters, read_only=True)
+    page = (await cluster.send(request, cluster.new_call())).document
+    if "reverse" in query and "receipt" not in page:  # only ordered pages have a receipt
+        raise InvalidArgumentError(
+            "the keys are not one group: end the prefix with the bucket's group delimiter"
+        )
+    if "values" in query:
+        entries = [decode_entry(bucket, decode_key(found["key"]), found) for found in page["keys"]]
+    else:
+        entries = [Entry(bucket, decode_key(key), "") for key in page["keys"]]
+    return Page(entries, page.get("cursor") or None)
+
+
+async def paginate(
+    cluster: Cluster, bucket: str, query: dict[str, Any], limit: int | None = None
+) -> AsyncGenerator[Entry, None]:
+    """Yield the entries of all pages of a listing."""
+    left = sys.maxsize if limit is None else limit
+    if left < 0:
+        raise InvalidArgumentError("limit is negative: use None for no limit")
+    size = _ENTRIES_PER_PAGE if "values" in query else _KEYS_PER_PAGE
+    cursor = None
+    while left > 0:
+        page = await read_page(cluster, bucket, query, min(left, size), cursor)
+        for entry in page.entries:
+            yield entry
+        if page.cursor is None:
+            return
+        left -= len(page.entries)
+        cursor = page.cursor
+
+
+def log_watch_error(error: RondoError) -> None:
+    logging.getLogger("rondodb").warning("watch failed; retrying: %s", error)
+
+
+class _AllKeysYielded:
+    """Follows the keys that a watch has listed."""
+
+
+class Watcher:
+    """One watch, across all its streams."""
+
+    def __init__(self, cluster: Cluster, bucket: str, query: dict[str, Any]) -> None:
+        self._cluster = cluster
+        self._bucket = bucket
+        self._query = query
+        self._known: dict[str, int] = {}  # for each existing key, a hash of its last yielded state
+        self._resume_token = ""  # without one, a stream begins with a reset
+        self._reply: Reply | None = None  # of the latest stream
+        self._is_stopped = False
+
+    async def run(
+        self, on_error: Callable[[RondoError], object], on_ready: Callable[[], object] | None
+    ) -> AsyncGenerator[Entry, None]:
+        """Yield the changes. The callbacks run here, where no retry loop catches their errors."""
+        runtime = self._cluster.runtime
+        watches = self._cluster.pool().watches
+        watches.add(self._stop)
+        try:
+            async with aclosing(self._follow()) as items:
+                async for item in items:
+                    if self._is_stopped:
+                        return
+                    if isinstance(item, Entry):
+                        yield item
+                    elif isinstance(item, RondoError):
+                        await runtime.resolve(on_error(item))
+                    elif on_ready:
+                        await runtime.resolve(on_ready())
+                        on_ready = None
+        finally:
+            watches.discard(self._stop)
+
+    def _stop(self) -> None:
+        """End the watch, from any thread or task."""
+        self._is_stopped = True
+        if self._reply:
+            self._reply.connection.interrupt()
+
+    async def _follow(self) -> AsyncGenerator[Entry | RondoError | _AllKeysYielded, None]:
+        """Open one stream after another, and yield their changes and temporary errors."""
+        path = bucket_path(self._bucket, "watch")
+        failures = 0  # streams that have ended since the last event
+        while not self._is_stopped:
+            query = self._query | {"since": self._resume_token}
+            request = Request("GET", path, query, read_only=True, streaming=True)
+            try:
+                reply = await self._cluster.send_round(request, self._cluster.new_call().deadline)
+                self._reply = reply
+                try:
+                    async for event in self._events(request, reply):
+                        async for change in self._changes(event):
+                            if self._is_new(change):
+                                yield change
+                        self._resume_token = event.get("resume_token", self._resume_token)
+                        failures = 0
+                        if event.get("reset"):
+                            yield _AllKeysYielded()
+                finally:
+                    reply.connection.close()
+            except RondoError as error:
+                if not error.temporary:
+                    raise
+                # A broken stream is not worth a report until the other nodes have been tried.
+                if error.code != "no_answer" or failures >= len(self._cluster.nodes):
+                    yield error
+            await self._cluster.back_off(failures, None)
+            failures += 1
+
+    async def _events(self, request: Request, reply: Reply) -> AsyncGenerator[Document, None]:
+        """Yield the events of one stream."""
+        if self._is_stopped:  # before there was a stream to interrupt
+            return
+        try:
+            async for event in reply.documents():
+                yield event
+        except (*NETWORK_ERRORS, ValueError) as error:
+            if isinstance(error, ValueError):
+                self._resume_token = ""  # reading all keys recovers the undecodable change
+            self._cluster.rotation.demote(reply.node)
+            raise network_error(reply.node, request, error) from error
+        self._cluster.rotation.demote(reply.node)  # a node ends only streams that it cannot serve
+
+    async def _changes(self, event: Document) -> AsyncGenerator[Entry, None]:
+        """Yield the keys that may have changed according to an event."""
+        if event.get("reset"):
+            self._resume_token = ""
+            missing = set(self._known)
+            query = self._query | {"values": True}
+            try:
+                async for found in paginate(self._cluster, self._bucket, query):
+                    missing.discard(found.key)
+                    yield found
+            except InvalidArgumentError as error:
+                # The watch of the same keys was valid, so the bucket was dropped between two pages.
+                error.temporary = True
+                raise
+            for key in missing:
+                yield Entry(self._bucket, key, NO_CONTEXT)
+        if "key" in event:
+            yield decode_entry(self._bucket, decode_key(event["key"]), event)
+
+    def _is_new(self, change: Entry) -> bool:
+        """Record the state of a key, and report whether it differs from the last one."""
+        previous = self._known.pop(change.key, None)
+        if change.exists:
+            # The context stays the same when a sibling expires.
+            self._known[change.key] = hash((change.context, len(change.versions)))
+        return self._known.get(change.key) != previous
