@@ -3,7 +3,7 @@
 import { Client, OutcomeUnknownError } from "rondodb";
 
 const [nodes, shop, orders] = process.argv.slice(2);
-const db = new Client(nodes.split(","));
+const db = new Client(nodes, { timeoutMs: 60_000 });
 
 async function wish(item) {
   try {

@@ -1,6 +1,7 @@
 import { checkBucket } from "./encoding.js";
-import { Result, type WireEntry } from "./entry.js";
-import { asResult, errorOf, NotAppliedError, OutcomeUnknownError, type Problem, RondoError } from "./errors.js";
+import { ReadResult, type WireEntry, WriteResult } from "./entry.js";
+import { asResult, errorOf, NotAppliedError, OutcomeUnknownError, type Problem, type RondoError } from "./errors.js";
+import type { Call } from "./limiter.js";
 import type { PreparedOperation } from "./operation.js";
 import { type BatchOptions, queryOf } from "./options.js";
 import { allowForResend, isDeadlineRefusal, networkError, type Request } from "./request.js";
@@ -8,26 +9,25 @@ import type { Transport } from "./transport.js";
 
 export const MAX_BATCH = 1000;
 
+/** The result or the error of one operation of a batch. */
+export type BatchResult<T = unknown> = ReadResult<T> | WriteResult<T> | RondoError;
+
 /** Sends a batch, and then to each further node those operations that have failed and are safe to retry. */
 export async function runBatch<T>(
   transport: Transport,
+  call: Call,
   bucket: string,
   operations: PreparedOperation[],
   options: BatchOptions,
-): Promise<(Result<T> | RondoError)[]> {
-  const base = {
-    method: "POST",
-    target: `/v1/kv/${checkBucket(bucket)}?${queryOf(options)}`,
-    signal: options.signal,
-    until: performance.now() + transport.timeLimit(),
-  };
-  const results = await sendBatch<T>(transport, base, operations);
+): Promise<BatchResult<T>[]> {
+  const base = { method: "POST", target: `/v1/kv/${checkBucket(bucket)}?${queryOf(options)}` };
+  const results = await sendBatch<T>(transport, call, base, operations);
 
   // Reports whether it got new results.
   const retryFailed = async (request: Omit<Request, "readOnly">) => {
     const positions = results.flatMap((result, at) => (isRetryable(result) ? [at] : []));
     if (positions.length === 0) return false;
-    const retried = await sendBatch<T>(transport, request, positions.map((at) => operations[at]!)).catch(asResult);
+    const retried = await sendBatch<T>(transport, call, request, positions.map((at) => operations[at]!)).catch(asResult);
     for (const [i, at] of positions.entries()) {
       if (Array.isArray(retried)) results[at] = retried[i]!;
       else if (retried instanceof OutcomeUnknownError && operations[at]!.isWrite) results[at] = retried;
@@ -47,21 +47,24 @@ function isRetryable(result: unknown): boolean {
 
 async function sendBatch<T>(
   transport: Transport,
+  call: Call,
   base: Omit<Request, "readOnly">,
   operations: PreparedOperation[],
-): Promise<(Result<T> | RondoError)[]> {
+): Promise<BatchResult<T>[]> {
   const request = {
     ...base,
     readOnly: !operations.some((operation) => operation.isWrite),
     body: `[${operations.map((operation) => `{${operation.encode()}}`).join(",")}]`,
   };
-  const { node, body, source } = await transport.send<{ results?: (WireEntry & Problem)[] }>(request);
+  const { node, body, source } = await transport.send<{ results?: (WireEntry & Problem)[] }>(request, call);
   if (body.results?.length !== operations.length) {
     throw networkError(request, node.url, new Error("the results do not match the operations"));
   }
   return body.results.map((wire, i) => {
     const { bucket, key, isWrite } = operations[i]!;
-    if (wire.status === 200 || wire.code === "key_not_found") return new Result<T>(bucket, key, wire, source);
+    if (wire.status === 200 || wire.code === "key_not_found") {
+      return isWrite ? new WriteResult<T>(bucket, key, wire, source) : new ReadResult<T>(bucket, key, wire, source);
+    }
     // A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
     if (wire.status >= 500) transport.rotation.demote(node);
     const problem = { ...wire, detail: wire.detail ?? "" };

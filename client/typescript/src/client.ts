@@ -1,14 +1,17 @@
-import { MAX_BATCH, runBatch } from "./batch.js";
-import { encodeValue, escapeKey, prefixQuery, targetOf } from "./encoding.js";
-import { type Entry, type Key, Result, type WireEntry, type WriteResult } from "./entry.js";
-import { asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError } from "./errors.js";
+import { type BatchResult, MAX_BATCH, runBatch } from "./batch.js";
+import { type BucketSettings, configureBucket, deletePrefix, dropBucket } from "./buckets.js";
+import { escapeKey, keyText, prefixQuery, targetOf } from "./encoding.js";
+import { type Entry, type Key, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
+import { asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
 import { sendOnce } from "./idempotency.js";
-import { listEntries, listKeys, rangeQuery } from "./list.js";
+import { type Call, noteProgress } from "./limiter.js";
+import { listEntries, type Listing, listKeys, listPage, type Page, rangeQuery } from "./list.js";
 import { Lock } from "./lock.js";
 import { type Operation, PreparedOperation, type TxnOperation } from "./operation.js";
 import { checkOptions, queryOf, SUPPORTED } from "./options.js";
 import type {
   BatchOptions,
+  BucketConfig,
   CallOptions,
   CommitOptions,
   Config,
@@ -18,6 +21,7 @@ import type {
   GetOptions,
   GroupOptions,
   LockOptions,
+  PageOptions,
   PatchOptions,
   PutOptions,
   ReadOptions,
@@ -27,9 +31,21 @@ import type {
 import { isRevision } from "./request.js";
 import { MAX_TRIES, waitToRetry } from "./retry.js";
 import { Session } from "./session.js";
-import { Transport } from "./transport.js";
+import { type Reply, Transport } from "./transport.js";
 import { commit, Txn, type TxnResult } from "./txn.js";
+import { type EncodedValue, encodeValue, JSON_TYPE } from "./values.js";
 import { Watcher } from "./watch.js";
+
+/** A request for one key. */
+interface KeyRequest {
+  action: "get" | "put" | "patch" | "delete";
+  bucket: string;
+  key: Key;
+  options: GetOptions & PutOptions;
+  value?: EncodedValue;
+  /** When the value expires, in place of a TTL. */
+  expires?: string;
+}
 
 /**
  * A client for a Rondo cluster. Create one, and share it. It needs no closing.
@@ -46,7 +62,8 @@ export class Client {
 
   /**
    * Validates the configuration, but does not connect.
-   * @param nodes Addresses in the form "https://host:port", "host:port" (HTTP) or "host" (port 7070).
+   * @param nodes Addresses in the form "https://host:port", "host:port" (HTTP) or "host" (port 7070), as a list
+   * or separated by commas.
    */
   constructor(nodes: string | readonly string[], config?: Config);
   /** @internal */
@@ -58,8 +75,12 @@ export class Client {
 
   /**
    * Returns a client that carries contexts from call to call. It provides read-your-writes and monotonic
-   * reads for each key, and its writes replace only the versions that it has seen. Calls for the same key
-   * must not overlap. A session remembers every key, so create one for each user or task.
+   * reads for each key, and its writes replace only the versions that it has seen. In a linearizable bucket,
+   * a put or delete of a key that has changed since therefore throws PreconditionFailedError. Patches have
+   * no such condition.
+   *
+   * Calls for the same key must not overlap. A session remembers every key, so create one for each user
+   * or task.
    */
   session(): Client {
     const client = new Client(this.#transport);
@@ -68,15 +89,18 @@ export class Client {
   }
 
   /** Reads a key with all its versions. A key that does not exist has none, which is not an error. */
-  async get<T = unknown>(bucket: string, key: Key, options: GetOptions = {}): Promise<Result<T>> {
+  async get<T = unknown>(bucket: string, key: Key, options: GetOptions = {}): Promise<ReadResult<T>> {
     checkOptions(options, SUPPORTED.get);
-    return this.#send("GET", bucket, key, options);
+    return this.#read(this.#newCall(options), bucket, key, options);
   }
 
-  /** Writes a Uint8Array byte for byte, and any other value as JSON, unless contentType says otherwise. */
+  /**
+   * Writes a Uint8Array byte for byte, and any other value as JSON, unless contentType says otherwise. It
+   * refuses what would come back as something else, such as a Date, a Set or a field that is undefined.
+   */
   async put<T>(bucket: string, key: Key, value: T, options: PutOptions = {}): Promise<WriteResult<T>> {
     checkOptions(options, SUPPORTED.put);
-    return this.#send<T>("PUT", bucket, key, options, encodeValue(value, options.contentType));
+    return this.#write(this.#newCall(options), { action: "put", bucket, key, options, value: encodeValue(value, options.contentType) });
   }
 
   /**
@@ -86,18 +110,21 @@ export class Client {
    */
   async patch<T = unknown>(bucket: string, key: Key, patch: object, options: PatchOptions = {}): Promise<WriteResult<T>> {
     checkOptions(options, SUPPORTED.patch);
-    return this.#send<T>("PATCH", bucket, key, options, encodeValue(patch));
+    return this.#write(this.#newCall(options), { action: "patch", bucket, key, options, value: encodeValue(patch, JSON_TYPE) });
   }
 
   /** Deletes a key. Deleting a key that does not exist is not an error. */
   async delete(bucket: string, key: Key, options: DeleteOptions = {}): Promise<WriteResult> {
     checkOptions(options, SUPPORTED.delete);
-    return this.#send("DELETE", bucket, key, options);
+    return this.#write(this.#newCall(options), { action: "delete", bucket, key, options });
   }
 
   /**
    * Reads a key, and replaces all its versions with the result of `merge`. Concurrent writes become
    * siblings. In a linearizable bucket, it is a compare-and-set loop instead.
+   *
+   * The value keeps its content type and its expiry, unless contentType or ttlMs is set. Of siblings, those
+   * are the type of the newest, and the latest expiry.
    *
    * `merge` is called again if the write was certainly not applied, but never after an unknown outcome.
    * If it throws, nothing is written.
@@ -109,13 +136,11 @@ export class Client {
     options: UpdateOptions = {},
   ): Promise<WriteResult<T>> {
     checkOptions(options, SUPPORTED.update);
-    const { r, sloppy, signal } = options;
+    const { r, sloppy } = options;
+    const call = this.#newCall(options);
     for (let failures = 0; ; ) {
-      let result = await this.#send<T>("GET", bucket, key, { r, sloppy, signal }).catch(asResult);
-      if (!(result instanceof RondoError)) {
-        const body = encodeValue(await merge(result), options.contentType);
-        result = await this.#send<T>("PUT", bucket, key, { ...options, context: result.context }, body).catch(asResult);
-      }
+      const current = await this.#read<T>(call, bucket, key, { r, sloppy }).catch(asResult);
+      const result = current instanceof RondoError ? current : await this.#replace(call, current, merge, options);
       if (!(result instanceof RondoError)) return result;
       if (!(result instanceof NotAppliedError)) throw result;
 
@@ -125,12 +150,13 @@ export class Client {
         const isRetryable = result.temporary || result.code === "too_many_siblings";
         if (!isRetryable || failures === MAX_TRIES) throw result;
       }
-      if (!(await waitToRetry(failures, result, options))) throw result;
+      if (!(await waitToRetry(failures, result, call))) throw result;
     }
   }
 
-  /** Yields the keys that begin with a prefix, in no particular order. With "", those are all keys. */
-  async *list(bucket: string, prefix: Key, options: ReadOptions = {}): AsyncGenerator<Key, void> {
+  /** Yields the keys that begin with a prefix, in no particular order. Without one, those are all keys. */
+  async *list(bucket: string, ...rest: [prefix?: Key, options?: ReadOptions]): AsyncGenerator<string, void> {
+    const [prefix, options] = prefixAndOptions(rest);
     checkOptions(options, SUPPORTED.list);
     yield* listKeys(this.#transport, { ...options, bucket, query: prefixQuery(prefix) });
   }
@@ -138,14 +164,32 @@ export class Client {
   /** Yields the keys of one key group in order. The prefix must contain the bucket's delimiter, as in "room42/". */
   async *group<T = unknown>(bucket: string, prefix: Key, options: GroupOptions = {}): AsyncGenerator<Entry<T>, void> {
     checkOptions(options, SUPPORTED.group);
-    const query = prefixQuery(prefix) + rangeQuery(options);
-    yield* listEntries<T>(this.#transport, { ...options, bucket, query, grouped: true });
+    yield* listEntries<T>(this.#transport, groupListing(bucket, prefix, options));
   }
 
   /** Yields matching keys in the order of the secondary index `by`, such as "email" or "city,since". */
   async *find<T = unknown>(bucket: string, by: string, options: FindOptions = {}): AsyncGenerator<Entry<T>, void> {
     checkOptions(options, SUPPORTED.find);
-    yield* listEntries<T>(this.#transport, { ...options, bucket, query: `&by=${escapeKey(by)}${rangeQuery(options)}` });
+    yield* listEntries<T>(this.#transport, indexListing(bucket, by, options));
+  }
+
+  /** Returns one page of the keys that begin with a prefix, with their values. */
+  async listPage<T = unknown>(bucket: string, ...rest: [prefix?: Key, options?: PageOptions]): Promise<Page<T>> {
+    const [prefix, options] = prefixAndOptions(rest);
+    checkOptions(options, SUPPORTED.listPage);
+    return listPage(this.#transport, { ...options, bucket, query: prefixQuery(prefix) });
+  }
+
+  /** Returns one page of what `group` yields. */
+  async groupPage<T = unknown>(bucket: string, prefix: Key, options: GroupOptions & PageOptions = {}): Promise<Page<T>> {
+    checkOptions(options, SUPPORTED.groupPage);
+    return listPage(this.#transport, groupListing(bucket, prefix, options));
+  }
+
+  /** Returns one page of what `find` yields. */
+  async findPage<T = unknown>(bucket: string, by: string, options: FindOptions & PageOptions = {}): Promise<Page<T>> {
+    checkOptions(options, SUPPORTED.findPage);
+    return listPage(this.#transport, indexListing(bucket, by, options));
   }
 
   /**
@@ -156,32 +200,28 @@ export class Client {
     bucket: string,
     operations: readonly Operation[],
     options: BatchOptions = {},
-  ): Promise<(Result<T> | RondoError)[]> {
+  ): Promise<BatchResult<T>[]> {
     checkOptions(options, SUPPORTED.batch);
-    if (operations.length === 0) return [];
-    const prepared = operations.map((fields) => new PreparedOperation(bucket, fields));
-    for (const operation of prepared) operation.context ??= this.#session?.get(operation.target);
-    const results = await runBatch<T>(this.#transport, bucket, prepared, options);
-    for (const [i, result] of results.entries()) {
-      if (result instanceof Result) this.#session?.remember(prepared[i]!.target, result.context);
-    }
-    return results;
+    return operations.length === 0 ? [] : this.#batch(this.#newCall(options), bucket, operations, options);
   }
 
   /** Reads any number of keys in batches, and returns them in order. It throws if any read fails. */
-  async getAll<T = unknown>(bucket: string, keys: readonly Key[], options: GetAllOptions = {}): Promise<Result<T>[]> {
+  async getAll<T = unknown>(bucket: string, keys: readonly Key[], options: GetAllOptions = {}): Promise<ReadResult<T>[]> {
     checkOptions(options, SUPPORTED.getAll);
-    const found: Result<T>[] = [];
+    const call = this.#newCall(options);
+    const found: ReadResult<T>[] = [];
     const left = [...keys.keys()];
     while (left.length > 0) {
       const positions = left.splice(0, MAX_BATCH);
-      const results = await this.batch<T>(bucket, positions.map((at) => ({ get: keys[at]! })), options);
-      const hasProgress = results.some((result) => result instanceof Result);
+      const results = await this.#batch<T>(call, bucket, positions.map((at) => ({ get: keys[at]! })), options);
+      const hasProgress = results.some((result) => result instanceof ReadResult);
       for (const [i, result] of results.entries()) {
-        if (result instanceof Result) found[positions[i]!] = result;
-        else if (result.code === "too_large" && hasProgress) left.push(positions[i]!); // the response was full
+        const isOmitted = result instanceof RondoError && result.code === "too_large" && hasProgress; // the response was full
+        if (result instanceof ReadResult) found[positions[i]!] = result;
+        else if (isOmitted) left.push(positions[i]!);
         else throw result;
       }
+      noteProgress(call);
     }
     return found;
   }
@@ -194,7 +234,7 @@ export class Client {
   async commit<T = unknown>(operations: readonly TxnOperation[], options: CommitOptions = {}): Promise<TxnResult<T>> {
     checkOptions(options, SUPPORTED.commit);
     const prepared = operations.map(({ bucket, ...fields }) => new PreparedOperation(bucket, fields));
-    return commit(this.#transport, this.#session, prepared, options);
+    return commit(this.#transport, this.#newCall(options), this.#session, prepared, options);
   }
 
   /**
@@ -209,18 +249,19 @@ export class Client {
     body: (txn: Txn) => R | Promise<R>,
     options: CallOptions = {},
   ): Promise<R> {
-    checkOptions(options, SUPPORTED.transact);
+    checkOptions(options, SUPPORTED.call);
     if (!keys.every(Array.isArray)) throw invalidArgument('give the keys as pairs, as in [["accounts", "alice"]]');
-    const gets = new Map(keys.map(([bucket, key]) => [targetOf(bucket, key), { bucket, get: key }]));
+    const gets = new Map(keys.map(([bucket, key]) => [targetOf(bucket, key), new PreparedOperation(bucket, { get: key })]));
+    const call = this.#newCall(options);
     for (let tries = 1; ; tries++) {
-      const txn = new Txn(await this.#readTogether([...gets.values()], options));
+      const txn = new Txn(await this.#readTogether(call, [...gets.values()]));
       const value = await body(txn);
       const operations = txn.end();
       if (!operations.some((operation) => operation.isWrite)) return value; // the read was a transaction itself
 
-      const result = await commit(this.#transport, this.#session, operations, options).catch(asResult);
+      const result = await commit(this.#transport, call, this.#session, operations, {}).catch(asResult);
       if (!(result instanceof RondoError)) return value;
-      if (!txn.isConflict(result) || !(await waitToRetry(tries, result, options))) throw result;
+      if (!txn.isConflict(result) || !(await waitToRetry(tries, result, call))) throw result;
     }
   }
 
@@ -231,63 +272,163 @@ export class Client {
    *
    * It ends when the signal is aborted or the caller leaves the loop, and throws only permanent errors.
    */
-  async *watch<T = unknown>(bucket: string, prefix: Key, options: WatchOptions = {}): AsyncGenerator<Entry<T>, void> {
+  async *watch<T = unknown>(bucket: string, ...rest: [prefix?: Key, options?: WatchOptions]): AsyncGenerator<Entry<T>, void> {
+    const [prefix, options] = prefixAndOptions(rest);
     checkOptions(options, SUPPORTED.watch);
     yield* new Watcher<T>(this.#transport, bucket, prefix, options).run();
   }
 
   /**
-   * Waits until it has created a key of a linearizable bucket with `value`, which should identify the
-   * holder. It keeps waiting through temporary errors. The lease is renewed until `unlock`, as long as
-   * the event loop is not blocked.
+   * Waits until it has created a key of a linearizable bucket, even through temporary errors: timeoutMs
+   * limits only each attempt. The lease is renewed until `unlock`, as long as the event loop is not blocked.
+   *
+   * If it fails after an attempt that may have created the key, it deletes that in the background.
    */
-  async lock(bucket: string, key: Key, value: unknown, options: LockOptions = {}): Promise<Lock> {
-    checkOptions(options, SUPPORTED.lock);
-    const lock = new Lock(this.#transport, targetOf(bucket, key), encodeValue(value), options.ttlMs);
+  async lock(bucket: string, key: Key, options: LockOptions = {}): Promise<Lock> {
+    const lock = this.#newLock(bucket, key, options);
     await lock.acquire(options.signal);
     return lock;
   }
 
-  async #send<T>(
-    method: string,
-    bucket: string,
-    key: Key,
-    options: GetOptions & PutOptions,
-    body?: string | Uint8Array,
-  ): Promise<Result<T>> {
+  /** Is like `lock`, but makes only one attempt. Throws LockHeldError if another client holds the lock. */
+  async tryLock(bucket: string, key: Key, options: LockOptions = {}): Promise<Lock> {
+    const lock = this.#newLock(bucket, key, options);
+    await lock.acquireIfFree(options.signal);
+    return lock;
+  }
+
+  /**
+   * Changes the given settings of a bucket, and returns all of them. It needs the manage grant. Repeating it
+   * changes nothing, so an application can call it whenever it starts.
+   *
+   * n, group, consistency and resolve "merge" must be set before the first write to the bucket.
+   */
+  async configureBucket(bucket: string, config: BucketConfig, options: CallOptions = {}): Promise<BucketSettings> {
+    checkOptions(options, SUPPORTED.call);
+    return configureBucket(this.#transport, this.#newCall(options), bucket, config);
+  }
+
+  /** Permanently removes a bucket with its keys and settings. It needs the manage grant. */
+  async dropBucket(bucket: string, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, SUPPORTED.call);
+    await dropBucket(this.#transport, this.#newCall(options), bucket);
+    this.#session?.forget(bucket); // nodes reject the contexts of a dropped bucket
+  }
+
+  /**
+   * Deletes all keys that begin with a prefix, which must not be empty, and returns their number. It is not
+   * atomic: after OutcomeUnknownError, call it again to delete the rest. Unless timeoutMs or the signal limits
+   * it, it continues for as long as it makes progress.
+   */
+  async deletePrefix(bucket: string, prefix: Key, options: CallOptions = {}): Promise<number> {
+    checkOptions(options, SUPPORTED.call);
+    return deletePrefix(this.#transport, this.#newCall(options), bucket, prefix);
+  }
+
+  #newCall({ signal }: CallOptions): Call {
+    return this.#transport.newCall(signal);
+  }
+
+  #newLock(bucket: string, key: Key, options: LockOptions): Lock {
+    checkOptions(options, SUPPORTED.lock);
+    const { value = new Uint8Array(), ttlMs } = options;
+    return new Lock(this.#transport, targetOf(bucket, key), encodeValue(value), ttlMs);
+  }
+
+  async #read<T>(call: Call, bucket: string, key: Key, options: GetOptions): Promise<ReadResult<T>> {
+    const { body, source } = await this.#send(call, { action: "get", bucket, key, options });
+    const result = new ReadResult<T>(bucket, key, body, source);
+    this.#session?.remember(targetOf(bucket, key), "get", result);
+    return result;
+  }
+
+  async #write<T>(call: Call, request: KeyRequest): Promise<WriteResult<T>> {
+    const { action, bucket, key } = request;
+    const { body, source } = await this.#send(call, request);
+    const result = new WriteResult<T>(bucket, key, body, source);
+    this.#session?.remember(targetOf(bucket, key), action, result);
+    if (body.result_expired) throw new ResultExpiredError(result);
+    return result;
+  }
+
+  /** Writes the result of `merge` in place of the versions that were read. It throws only if that has no valid result. */
+  async #replace<T>(
+    call: Call,
+    current: Entry<T>,
+    merge: (current: Entry<T>) => T | Promise<T>,
+    options: UpdateOptions,
+  ): Promise<WriteResult<T> | RondoError> {
+    const { bucket, key, context, versions } = current;
+    const contentType = options.contentType ?? versions[0]?.contentType;
+    const { ttlMs, expires } = options.ttlMs === undefined ? latestExpiry(versions) : { ttlMs: options.ttlMs, expires: undefined };
+    const value = encodeValue(await merge(current), contentType);
+    return this.#write<T>(call, { action: "put", bucket, key, options: { ...options, context, ttlMs }, value, expires }).catch(asResult);
+  }
+
+  async #send(call: Call, { action, bucket, key, options, value, expires }: KeyRequest): Promise<Reply<WireEntry>> {
     const target = targetOf(bucket, key);
     const isConditional = options.ifAbsent || options.ifMatch !== undefined;
-    const context = options.context ?? (isConditional ? undefined : this.#session?.get(target));
+    const context = options.context ?? (isConditional ? undefined : this.#session?.context(target, action));
     const headers: Record<string, string> = {};
     if (context) headers["Rondo-Context"] = context;
     if (options.ifAbsent) headers["If-None-Match"] = "*";
     if (options.ifMatch) headers["If-Match"] = `"${options.ifMatch}"`;
-    if (options.contentType || typeof body === "string") headers["Content-Type"] = options.contentType ?? "application/json";
+    if (value) headers["Content-Type"] = value.contentType;
     const request = {
-      method,
-      target: target + queryOf(options),
-      readOnly: method === "GET",
+      method: action.toUpperCase(),
+      target: target + queryOf(options) + (expires ? `&expires=${encodeURIComponent(expires)}` : ""),
+      readOnly: action === "get",
       headers,
-      body,
+      body: value?.body,
       conditions: [options.ifMatch ?? context],
-      signal: options.signal,
     };
 
     const once = !request.readOnly && (options.once || isConditional || isRevision(context));
-    const reply = await (once ? sendOnce<WireEntry>(this.#transport, request) : this.#transport.send<WireEntry>(request));
-    const result = new Result<T>(bucket, key, reply.body, reply.source);
-    this.#session?.remember(target, result.context);
-    if (reply.body.result_expired) throw new ResultExpiredError(result);
-    return result;
+    const sending = once ? sendOnce<WireEntry>(this.#transport, request, call) : this.#transport.send<WireEntry>(request, call);
+    const reply = await sending.catch(asResult);
+    if (!(reply instanceof RondoError)) return reply;
+    reply.message = `${action} ${JSON.stringify(keyText(key))} in bucket ${bucket}: ${reply.message}`;
+    throw withCallerStack(reply);
+  }
+
+  async #batch<T>(call: Call, bucket: string, operations: readonly Operation[], options: BatchOptions): Promise<BatchResult<T>[]> {
+    const prepared = operations.map((fields) => new PreparedOperation(bucket, fields));
+    for (const operation of prepared) operation.context ??= this.#session?.context(operation.target, operation.action);
+    const results = await runBatch<T>(this.#transport, call, bucket, prepared, options);
+    for (const [i, result] of results.entries()) {
+      if (!(result instanceof RondoError)) this.#session?.remember(prepared[i]!.target, prepared[i]!.action, result);
+    }
+    return results;
   }
 
   /** Reads keys in one transaction. Like update, it retries a few times after temporary errors. */
-  async #readTogether(gets: TxnOperation[], options: CallOptions): Promise<Entry[]> {
+  async #readTogether(call: Call, gets: PreparedOperation[]): Promise<Entry[]> {
     if (gets.length === 0) return [];
     for (let tries = 1; ; tries++) {
-      const result = await this.commit(gets, options).catch(asResult);
-      if (!(result instanceof RondoError)) return result.results;
-      if (!result.temporary || tries === MAX_TRIES || !(await waitToRetry(tries, result, options))) throw result;
+      const result = await commit(this.#transport, call, this.#session, gets, {}).catch(asResult);
+      if (!(result instanceof RondoError)) return result.results as Entry[];
+      if (!result.temporary || tries === MAX_TRIES || !(await waitToRetry(tries, result, call))) throw result;
     }
   }
+}
+
+/** Only a prefix that is left out means all keys. One that is undefined, like an unset variable, is refused later. */
+function prefixAndOptions<Options extends CallOptions>(rest: [prefix?: Key, options?: Options]): [Key, Options] {
+  const [prefix, options = {} as Options] = rest;
+  return [rest.length === 0 ? "" : prefix!, options];
+}
+
+function groupListing(bucket: string, prefix: Key, options: GroupOptions): Listing {
+  return { ...options, bucket, query: prefixQuery(prefix) + rangeQuery(options), grouped: true };
+}
+
+function indexListing(bucket: string, by: string, options: FindOptions): Listing {
+  return { ...options, bucket, query: `&by=${escapeKey(by)}${rangeQuery(options)}` };
+}
+
+/** Returns what makes a put keep the latest expiry of some versions. Without any, the bucket's TTL applies. */
+function latestExpiry(versions: Version[]): { ttlMs?: number; expires?: string } {
+  if (versions.some((version) => !version.expires)) return { ttlMs: Infinity };
+  const [latest] = [...versions].sort((a, b) => b.expires!.getTime() - a.expires!.getTime());
+  return { expires: latest?.exactExpires };
 }

@@ -1,31 +1,69 @@
-// How names, keys and values are written in requests.
+// How names and keys are written in requests.
 
 import type { Key } from "./entry.js";
 import { invalidArgument } from "./errors.js";
 
-const LONE_SURROGATE = /\p{Surrogate}/u;
+export const LONE_SURROGATE = /\p{Surrogate}/u;
+
+/** In a key, a byte that is not part of valid UTF-8 is this code unit plus the byte, as in PEP 383. */
+const ESCAPE_BASE = 0xdc00;
+
+const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Refuses names that fetch or a proxy could turn into another path. */
 export function checkBucket(bucket: string): string {
-  if (typeof bucket === "string" && /^(?!\.\.?$)[\w.-]+$/.test(bucket)) return bucket;
+  if (typeof bucket === "string" && /^(?!\.\.?$)[\w.~-]+$/.test(bucket)) return bucket;
   throw invalidArgument(`"${bucket}" is not a valid bucket name: use A-Z a-z 0-9 . _ -, but not . or .. alone`);
 }
 
-/** Percent-encodes a query parameter. A string and its UTF-8 bytes have the same result. */
+/** Percent-encodes a query parameter. A string and its bytes have the same result. */
 export function escapeKey(key: Key): string {
-  if (key instanceof Uint8Array) {
-    const escapeByte = (byte: number) =>
-      byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : `%${byte.toString(16).toUpperCase()}`;
-    return Array.from(key, escapeByte).join("");
-  }
-  if (typeof key !== "string") throw invalidArgument(`a key or prefix is a string or a Uint8Array, not ${typeof key}`);
-  return encodeURIComponent(checkUnicode(key));
+  if (typeof key === "string" && !LONE_SURROGATE.test(key)) return encodeURIComponent(key);
+  const escapeByte = (byte: number) =>
+    byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : `%${byte.toString(16).toUpperCase()}`;
+  return Array.from(keyBytes(key), escapeByte).join("");
 }
 
-/** Refuses strings that have no UTF-8 form. Replacement characters would map different keys to one. */
-function checkUnicode(text: string): string {
-  if (LONE_SURROGATE.test(text)) throw invalidArgument("the string has an unpaired surrogate: use a Uint8Array");
+/** Is the inverse of keyText. It refuses other surrogates, which would map different strings to one key. */
+export function keyBytes(key: Key): Uint8Array {
+  if (key instanceof Uint8Array) return key;
+  if (typeof key !== "string") throw invalidArgument(`a key or prefix is a string or a Uint8Array, not ${typeof key}`);
+  const encoder = new TextEncoder();
+  const encode = (character: string) =>
+    LONE_SURROGATE.test(character) ? [character.charCodeAt(0) - ESCAPE_BASE] : [...encoder.encode(character)];
+  const bytes = Uint8Array.from([...key].flatMap(encode));
+  if (keyText(bytes) !== key) throw invalidArgument("the string has an unpaired surrogate: use a Uint8Array");
+  return bytes;
+}
+
+/** Returns a key as a string, with an unpaired surrogate for each byte that is not UTF-8. */
+export function keyText(key: Key): string {
+  if (typeof key === "string") return key;
+  let text = "";
+  for (let at = 0; at < key.length; ) {
+    const first = key[at]!;
+    const length = sequenceLength(first);
+    const character = decodeUtf8(key.subarray(at, at + length));
+    text += character ?? String.fromCharCode(ESCAPE_BASE + first);
+    at += character === undefined ? 1 : length;
+  }
   return text;
+}
+
+/** Returns how many bytes a character of UTF-8 has, given its first. */
+function sequenceLength(first: number): number {
+  if (first < 0xc0) return 1;
+  if (first < 0xe0) return 2;
+  return first < 0xf0 ? 3 : 4;
+}
+
+/** Returns undefined if the bytes are not UTF-8. */
+export function decodeUtf8(bytes: Uint8Array): string | undefined {
+  try {
+    return strictUtf8.decode(bytes);
+  } catch {
+    return undefined;
+  }
 }
 
 /**
@@ -41,43 +79,6 @@ export function targetOf(bucket: string, key: Key): string {
 export function prefixQuery(prefix: Key): string {
   const escaped = escapeKey(prefix);
   return escaped && `&prefix=${escaped}`;
-}
-
-export function isJson(contentType: string): boolean {
-  return /^\s*(application\/|[^;]*\+)json\s*(;|$)/i.test(contentType);
-}
-
-/** Returns JSON as a string, and anything else as bytes. */
-export function encodeValue(value: unknown, contentType?: string): string | Uint8Array {
-  if (value instanceof Uint8Array) return new Uint8Array(value); // a retry must send the same bytes
-  if (contentType === undefined || isJson(contentType)) return stringify(value);
-  if (typeof value === "string") return new TextEncoder().encode(checkUnicode(value));
-  throw invalidArgument(`a value of the type ${contentType} must be a string or a Uint8Array`);
-}
-
-function stringify(value: unknown): string {
-  try {
-    const json: string | undefined = JSON.stringify(value);
-    if (json === undefined) throw new TypeError(`it is ${typeof value}`);
-    // A replacer is slow, and only these results can stand for lost data.
-    return /null|\{\}|\{"0":/.test(json) ? JSON.stringify(value, refuseLoss) : json;
-  } catch (error) {
-    throw invalidArgument(`cannot write the value as JSON: ${error instanceof Error ? error.message : error}`);
-  }
-}
-
-/**
- * JSON.stringify turns a Set into {}, and a typed array into an object. NaN and an invalid Date become
- * null, which in a patch removes the field.
- */
-function refuseLoss(this: Record<string, unknown>, name: string, value: unknown): unknown {
-  if (value === null && this[name] instanceof Date) throw new TypeError("it contains an invalid Date");
-  if (ArrayBuffer.isView(value)) throw new TypeError("it contains binary data: write a Uint8Array alone, or use base64");
-  if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`it contains ${value}`);
-  if ([Set, Map, Promise, ArrayBuffer, Blob].some((type) => value instanceof type)) {
-    throw new TypeError(`it contains ${value}: use an array, a plain object or a Uint8Array`);
-  }
-  return value;
 }
 
 export function toBase64(bytes: Uint8Array): string {

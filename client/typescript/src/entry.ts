@@ -1,9 +1,13 @@
 // Keys and their versions, as responses have them.
 
-import { fromBase64, isJson } from "./encoding.js";
-import { SiblingsError } from "./errors.js";
+import { decodeUtf8, fromBase64, keyText } from "./encoding.js";
+import { InexactNumberError, type RondoError, SiblingsError } from "./errors.js";
+import { findInexactInteger, isJson, isText } from "./values.js";
 
-/** 1 to 2,048 bytes. Listings and watches return a Uint8Array only for a key that is not UTF-8. */
+/**
+ * 1 to 2,048 bytes. Results always have a string, in which a byte that is not UTF-8 is an unpaired
+ * surrogate from U+DC80 to U+DCFF. Such a string can be passed back as it is.
+ */
 export type Key = string | Uint8Array;
 
 /**
@@ -68,19 +72,29 @@ export interface WireEntry {
   receipt?: Receipt;
 }
 
-export function decodeKey(key: WireKey): Key {
-  return typeof key === "string" ? key : fromBase64(key.base64);
+export function decodeKey(key: WireKey): string {
+  return typeof key === "string" ? key : keyText(fromBase64(key.base64));
+}
+
+/** Makes `value` throw when it is read. Otherwise it is a plain field, which spreading and JSON.stringify see. */
+function refuseValue(target: object, error: () => RondoError): void {
+  Object.defineProperty(target, "value", {
+    get() {
+      throw error();
+    },
+  });
 }
 
 /** One version of a key. T is not checked at run time. */
 export class Version<T = unknown> {
-  /** Parsed JSON, a string for text, or else a Uint8Array. Integers beyond 2^53 are exact only in `data`. */
-  readonly value: T;
+  /** Parsed JSON, a string for text, or else a Uint8Array. Throws InexactNumberError if an integer would be rounded. */
+  declare readonly value: T;
   readonly contentType: string;
   /** Identifies the write. In a linearizable bucket, it is the revision. */
   readonly version: string;
   readonly #wire: WireVersion;
   readonly #source: (() => string) | undefined;
+  readonly #inexactInteger: string | undefined;
 
   /** @internal */
   constructor(wire: WireVersion, source: Source) {
@@ -88,7 +102,28 @@ export class Version<T = unknown> {
     this.#source = wire.value === undefined ? undefined : source.nextValue();
     this.contentType = wire.content_type;
     this.version = wire.version;
-    this.value = (wire.value === undefined ? this.data : wire.value) as T;
+    if (source.hasLongNumber && this.#source && isJson(this.contentType)) {
+      this.#inexactInteger = findInexactInteger(this.#source());
+    }
+    const inexact = this.#inexactInteger;
+    if (inexact) refuseValue(this, () => new InexactNumberError(inexact));
+    else this.value = (wire.value === undefined ? this.#decodeData() : wire.value) as T;
+  }
+
+  /** Long text can arrive in base64. */
+  #decodeData(): string | Uint8Array {
+    const { data } = this;
+    return isText(this.contentType) ? decodeUtf8(data) ?? data : data;
+  }
+
+  /** @internal */
+  get inexactInteger(): string | undefined {
+    return this.#inexactInteger;
+  }
+
+  /** @internal A Date lacks the nanoseconds. */
+  get exactExpires(): string | undefined {
+    return this.#wire.expires;
   }
 
   /** The bytes, exactly as they were stored. */
@@ -106,47 +141,60 @@ export class Version<T = unknown> {
   }
 }
 
-/** The state of a key. */
-export class Entry<T = unknown> {
+/** What reads and writes both return. */
+export class KeyState<T = unknown> {
   readonly bucket: string;
-  readonly key: Key;
+  readonly key: string;
   /** The opaque causal context, for the options `context` and `ifMatch`. */
   readonly context: string;
-  /** Newest first. There is none if the key does not exist, and several after concurrent writes. */
+  /** Newest first. There are several after concurrent writes. A write has them only with the option returnValue. */
   readonly versions: Version<T>[];
+  /** The only value, or undefined if there is none. Throws SiblingsError if there are several. */
+  declare readonly value: T | undefined;
 
   /** @internal */
   constructor(bucket: string, key: Key, wire: WireEntry, source: Source) {
     this.bucket = bucket;
-    this.key = key;
+    this.key = keyText(key);
     this.context = wire.context;
     this.versions = wire.values?.map((version) => new Version<T>(version, source)) ?? [];
-  }
 
-  get exists(): boolean {
-    return this.versions.length > 0;
+    const inexact = this.versions[0]?.inexactInteger;
+    if (this.versions.length > 1) refuseValue(this, () => new SiblingsError(this.versions.length));
+    else if (inexact) refuseValue(this, () => new InexactNumberError(inexact));
+    else this.value = this.versions[0]?.value;
   }
 
   /** The value of each version. */
   get values(): T[] {
     return this.versions.map((version) => version.value);
   }
+}
 
-  /** The only value, or undefined if there is none. Throws SiblingsError if there are several. */
-  get value(): T | undefined {
-    if (this.versions.length > 1) throw new SiblingsError(this.versions.length);
-    return this.versions[0]?.value;
+/** The state of a key. */
+export class Entry<T = unknown> extends KeyState<T> {
+  readonly exists: boolean = this.versions.length > 0;
+}
+
+/** The response to a read of one key. */
+export class ReadResult<T = unknown> extends Entry<T> {
+  readonly receipt: Receipt;
+
+  /** @internal */
+  constructor(bucket: string, key: Key, wire: WireEntry, source: Source) {
+    super(bucket, key, wire, source);
+    this.receipt = wire.receipt as Receipt;
   }
 }
 
-/** The response to an operation on one key. */
-export class Result<T = unknown> extends Entry<T> {
+/** The response to a write of one key. */
+export class WriteResult<T = unknown> extends KeyState<T> {
   readonly receipt: Receipt;
-  /** Writes: identifies the new version. */
+  /** Identifies the new version. */
   readonly version: string | undefined;
-  /** Writes: when the new version expires. */
+  /** When the new version expires. */
   readonly expires: Date | undefined;
-  /** Writes: an earlier attempt with the same idempotency key had applied it. */
+  /** An earlier attempt with the same idempotency key had applied the write. */
   readonly replayed: boolean;
 
   /** @internal */
@@ -159,20 +207,20 @@ export class Result<T = unknown> extends Entry<T> {
   }
 }
 
-/** The response to a write. It has versions only with the option returnValue. */
-export type WriteResult<T = unknown> = Omit<Result<T>, "exists">;
-
 /**
  * The text of a response. JSON.parse loses the white space and the large numbers of stored JSON, so
- * they are cut from the text, but only if the application asks for them.
+ * they are cut from the text, but only if they are needed.
  */
 export class Source {
+  /** If it is false, every integer is exact. Revisions do not count, because they are strings. */
+  readonly hasLongNumber: boolean;
   readonly #text: string;
   #taken = 0;
   #values: string[] | undefined;
 
   constructor(text: string) {
     this.#text = text;
+    this.hasLongNumber = /[:,[]\s*-?\d{16}/.test(text);
   }
 
   /** Returns a getter for the next "value" field. Versions must be created in the order of the response. */

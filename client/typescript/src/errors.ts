@@ -34,7 +34,10 @@ const TEMPORARY_STATUSES = [0, 429, 500, 502, 503, 504, 507];
 /** The base class of all errors of this package. */
 export class RondoError extends Error {
   override name = "RondoError";
-  /** The API's error code, "unreachable", "no_answer" or "aborted". It is "" for a proxy's error page. */
+  /**
+   * The API's error code, or one of the client's, such as "unreachable", "no_answer", "not_sent", "aborted"
+   * or "incomplete". It is "" for a proxy's error page.
+   */
   readonly code: string;
   /** The HTTP status, or 0 if there was no response. */
   readonly status: number;
@@ -83,6 +86,16 @@ export class InvalidArgumentError extends NotAppliedError {
   declare readonly code: "invalid_argument";
 }
 
+/** Client.tryLock has found the lock taken. */
+export class LockHeldError extends NotAppliedError {
+  override name = "LockHeldError";
+  declare readonly code: "lock_held";
+
+  constructor() {
+    super({ status: 409, code: "lock_held", detail: "another client holds the lock" });
+  }
+}
+
 /** The write may have been applied, or may still be. Repeating it could apply it twice. */
 export class OutcomeUnknownError extends RondoError {
   override name = "OutcomeUnknownError";
@@ -123,6 +136,17 @@ export class SiblingsError extends RondoError {
   }
 }
 
+/** `value` was used on JSON with an integer that a number cannot hold. */
+export class InexactNumberError extends RondoError {
+  override name = "InexactNumberError";
+  declare readonly code: "inexact_number";
+
+  constructor(integer: string) {
+    const detail = `the value has the integer ${integer.slice(0, 40)}, which a number would round: parse "versions[0].data" yourself, or store it as a string`;
+    super({ status: 409, code: "inexact_number", detail });
+  }
+}
+
 /** Returns an error of the class that fits a problem. */
 export function errorOf(problem: Problem, circumstances?: Circumstances): RondoError {
   if (problem.outcome === "unknown") return new OutcomeUnknownError(problem, circumstances);
@@ -140,6 +164,20 @@ export function invalidArgument(detail: string): InvalidArgumentError {
 export function aborted(signal: AbortSignal): NotAppliedError {
   const problem = { status: 0, code: "aborted", detail: "the call was aborted" };
   return new NotAppliedError(problem, { cause: signal.reason, permanent: true });
+}
+
+export function notSent(): NotAppliedError {
+  const detail = "the timeout passed before the request could be sent: raise timeoutMs, or make fewer calls at once";
+  return new NotAppliedError({ status: 0, code: "not_sent", detail });
+}
+
+/**
+ * Errors are created in timers and callbacks, whose stack has no frame of the application. Call this in an
+ * async function that the application awaits. Only some engines support it.
+ */
+export function withCallerStack(error: RondoError): RondoError {
+  (Error as { captureStackTrace?(error: Error, above: unknown): void }).captureStackTrace?.(error, withCallerStack);
+  return error;
 }
 
 /** Returns the error of a request as its result. Any other exception is a bug, and is passed on. */

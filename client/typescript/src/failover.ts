@@ -1,6 +1,9 @@
-import { aborted, errorOf, OutcomeUnknownError, RondoError } from "./errors.js";
+import { onAbort } from "./abort.js";
+import { aborted, notSent, OutcomeUnknownError, RondoError } from "./errors.js";
+import type { Call } from "./limiter.js";
 import type { Node } from "./nodes.js";
 import { canRetryOnOtherNode, isIdempotent, isNodeFailure, isTooOldToResend, markUncertain, networkError, type Request } from "./request.js";
+import { startTimer } from "./retry.js";
 import type { Reply, Transport } from "./transport.js";
 
 /** The longest time that the client waits for one node before it tries the next. */
@@ -26,34 +29,30 @@ export class Failover {
   private readonly attempts: Attempt[] = [];
   private readonly failures: RondoError[] = [];
   private readonly hedgeDelay: number;
+  private readonly until: number;
   private timer: ReturnType<typeof setTimeout> | undefined;
+  private stopListening: (() => void) | undefined;
 
-  /** `until` is the end of the time limit, in the time of performance.now(). */
-  static run(transport: Transport, request: Request, until: number): Promise<Reply | RondoError> {
-    return new Promise((resolve) => new Failover(transport, request, until, resolve).start());
+  static run(transport: Transport, request: Request, call: Call): Promise<Reply | RondoError> {
+    return new Promise((resolve) => new Failover(transport, request, call, resolve).start(call.signal));
   }
 
   private constructor(
     private readonly transport: Transport,
     private readonly request: Request,
-    private readonly until: number,
+    call: Call,
     private readonly resolve: (result: Reply | RondoError) => void,
   ) {
     this.untried = transport.rotation.order();
-    const timeoutMs = Math.min(request.timeoutMs ?? transport.timeoutMs ?? Infinity, until - performance.now());
-    this.hedgeDelay = Math.min(timeoutMs / 3, MAX_HEDGE_DELAY_MS) + (request.waitMs ?? 0);
+    this.until = call.until;
+    const waitMs = request.waitMs ?? 0;
+    this.hedgeDelay = Math.min((call.until - performance.now() - waitMs) / 3, MAX_HEDGE_DELAY_MS) + waitMs;
   }
 
-  private start(): void {
-    const { signal } = this.request;
+  private start(signal: AbortSignal | undefined): void {
     if (signal?.aborted) return this.resolve(aborted(signal));
-    signal?.addEventListener("abort", this);
-    if (!this.startNext()) this.finish(errorOf({ status: 0, code: "unreachable", detail: "the time limit has passed" }));
-  }
-
-  /** Is called when the request's signal is aborted. */
-  handleEvent(): void {
-    this.finish(aborted(this.request.signal!));
+    this.stopListening = onAbort(signal, () => this.finish(aborted(signal!)));
+    if (!this.startNext()) this.finish(notSent());
   }
 
   /** Returns false if there is no node or no time left. */
@@ -70,8 +69,7 @@ export class Failover {
   private resetTimer(): void {
     clearTimeout(this.timer);
     const left = this.until - performance.now();
-    // Node.js keeps a list for each duration, so fractions are expensive.
-    this.timer = setTimeout(() => this.onTimer(), Math.ceil(Math.max(Math.min(this.hedgeDelay, left), 1)));
+    this.timer = startTimer(() => this.onTimer(), Math.max(Math.min(this.hedgeDelay, left), 1));
   }
 
   private onResult(attempt: Attempt, result: Reply | RondoError): void {
@@ -122,7 +120,7 @@ export class Failover {
   /** Cancels the remaining attempts, and reports the result of the request as a whole. */
   private finish(decisive?: Reply | RondoError): void {
     clearTimeout(this.timer);
-    this.request.signal?.removeEventListener("abort", this);
+    this.stopListening?.();
     for (const attempt of this.attempts) {
       if (attempt.done) continue;
       attempt.done = true;

@@ -1,7 +1,8 @@
 import { asResult, OutcomeUnknownError, RondoError } from "./errors.js";
+import type { Call } from "./limiter.js";
 import { isTooOldToResend, markUncertain, type Request } from "./request.js";
 import { MAX_TRIES, waitToRetry } from "./retry.js";
-import type { Reply, Transport } from "./transport.js";
+import { type Reply, type Transport, USUAL_NODE_TIMEOUT_MS } from "./transport.js";
 
 /** Limits how often one write is resent with a corrected clock. */
 const MAX_CLOCK_CORRECTIONS = 3;
@@ -77,7 +78,7 @@ export class IdempotentWrite {
   constructor(private readonly transport: Transport, private readonly sender: Sender) {}
 
   /** Sends the write until it gets a definite response. It fails at once if no node is reachable. */
-  async send<Body>(request: Request): Promise<Reply<Body>> {
+  async send<Body>(request: Request, call: Call): Promise<Reply<Body>> {
     let corrections = 0;
     for (let tries = 1; ; tries++) {
       if (!this.uncertain) {
@@ -87,7 +88,10 @@ export class IdempotentWrite {
         this.issued = performance.now();
       }
       const keyed = { ...request, idempotencyKey: this.#key, keyIssued: this.#keyIssued };
-      const result = await this.transport.send<Body>(keyed).catch(asResult);
+      // A silent node must not use up the time for further rounds.
+      const now = performance.now();
+      const until = Math.min(call.until, now + Math.max((call.until - now) / 2, USUAL_NODE_TIMEOUT_MS));
+      const result = await this.transport.sendRound<Body>(keyed, { until, signal: call.signal }).catch(asResult);
       if (!(result instanceof RondoError)) return result;
 
       const error = this.uncertain ? markUncertain(result, request.conditions) : result;
@@ -96,30 +100,32 @@ export class IdempotentWrite {
         if (!error.circumstances.followsUncertain && corrections < MAX_CLOCK_CORRECTIONS) {
           corrections++;
           // If a correction has not helped, the key is under heavy contention.
-          if (corrections > 1 && !(await waitToRetry(tries, error, request))) throw error;
+          if (corrections > 1 && !(await waitToRetry(tries, error, call))) throw error;
           continue;
         }
       }
       if (error instanceof OutcomeUnknownError) this.uncertain = true;
       if (!error.temporary || error.code === "unreachable" || tries >= MAX_TRIES) throw error;
-      if (!(await waitToRetry(tries, error, request))) throw error;
+      if (!(await waitToRetry(tries, error, call))) throw error;
       if (this.uncertain && isTooOldToResend(keyed)) throw error;
     }
   }
 }
 
 /** Sends a write with an idempotency key, so that it can be retried and is still applied at most once. */
-export async function sendOnce<Body>(transport: Transport, request: Request): Promise<Reply<Body>> {
-  const sender = transport.senders.acquire();
-  try {
-    return await new IdempotentWrite(transport, sender).send(request);
-  } finally {
-    transport.senders.release(sender);
-  }
+export function sendOnce<Body>(transport: Transport, request: Request, call: Call): Promise<Reply<Body>> {
+  // The slot comes first, so that the idempotency key does not age in the queue.
+  return transport.requests.run(call, async () => {
+    const sender = transport.senders.acquire();
+    try {
+      return await new IdempotentWrite(transport, sender).send<Body>(request, call);
+    } finally {
+      transport.senders.release(sender);
+    }
+  });
 }
 
 /** Reports whether a node found the time in the key too far in the past or in the future. */
 export function isIdempotencyKeyRejected(error: RondoError): boolean {
-  if (error.code === "invalid_argument") return error.problem.detail.startsWith("Idempotency-Key: ");
-  return error.code === "outcome_expired";
+  return error.code === "outcome_expired" || error.code === "idempotency_key_ahead";
 }

@@ -1,8 +1,12 @@
+export type { BatchResult } from "./batch.js";
+export type { BucketSettings } from "./buckets.js";
 export { Client } from "./client.js";
 export { Entry, EXISTS, NO_CONTEXT, Version } from "./entry.js";
-export type { Key, Receipt, ReplicaReceipt, Result, WriteResult } from "./entry.js";
+export type { Key, KeyState, ReadResult, Receipt, ReplicaReceipt, WriteResult } from "./entry.js";
 export {
+  InexactNumberError,
   InvalidArgumentError,
+  LockHeldError,
   LockLostError,
   NotAppliedError,
   OutcomeUnknownError,
@@ -13,10 +17,12 @@ export {
   SiblingsError,
 } from "./errors.js";
 export type { Problem } from "./errors.js";
+export type { Page } from "./list.js";
 export type { Lock } from "./lock.js";
 export type { Operation, TxnOperation } from "./operation.js";
 export type {
   BatchOptions,
+  BucketConfig,
   CallOptions,
   CommitOptions,
   Config,
@@ -28,6 +34,7 @@ export type {
   IndexValue,
   Level,
   LockOptions,
+  PageOptions,
   PatchOptions,
   PutOptions,
   ReadOptions,
@@ -36,3 +43,4 @@ export type {
   WatchOptions,
 } from "./options.js";
 export type { Txn, TxnReceipt, TxnResult } from "./txn.js";
+export { VERSION } from "./version.js";

@@ -6,51 +6,79 @@ import type { Reply, Transport } from "./transport.js";
 
 const KEYS_PER_PAGE = 1000;
 const ENTRIES_PER_PAGE = 200;
+const DEFAULT_PAGE_SIZE = 100;
+
+/** A part of a listing. It can be short or empty without being the last. */
+export interface Page<T = unknown> {
+  entries: Entry<T>[];
+  /** Pass it to the same call to get the next page. The last page has none. */
+  cursor: string | undefined;
+}
 
 export interface Listing extends ReadOptions {
   bucket: string;
   /** The parameters that select the keys, each preceded by "&". */
   query: string;
   limit?: number;
+  cursor?: string;
   /** The keys must be those of one group. */
   grouped?: boolean;
 }
 
-interface Page<Element> {
+interface WirePage<Element> {
   keys: Element[];
   cursor?: string;
   /** Only sorted pages have one. */
   receipt?: Receipt;
 }
 
-export async function* listKeys(transport: Transport, listing: Listing): AsyncGenerator<Key, void> {
+type WireListed = WireEntry & { key: WireKey };
+
+export async function* listKeys(transport: Transport, listing: Listing): AsyncGenerator<string, void> {
   for await (const { body } of pages<WireKey>(transport, listing, KEYS_PER_PAGE)) {
     for (const key of body.keys) yield decodeKey(key);
   }
 }
 
 export async function* listEntries<T>(transport: Transport, listing: Listing): AsyncGenerator<Entry<T>, void> {
-  const withValues = { ...listing, query: `${listing.query}&values=true` };
-  for await (const { body, source } of pages<WireEntry & { key: WireKey }>(transport, withValues, ENTRIES_PER_PAGE)) {
-    if (listing.grouped && !body.receipt) {
-      throw invalidArgument("the keys with this prefix are not one group: end it with the bucket's group delimiter");
-    }
-    for (const wire of body.keys) yield new Entry<T>(listing.bucket, decodeKey(wire.key), wire, source);
+  for await (const page of pages<WireListed>(transport, withValues(listing), ENTRIES_PER_PAGE)) {
+    for (const entry of entriesOf<T>(listing, page)) yield entry;
   }
 }
 
-async function* pages<Element>(transport: Transport, listing: Listing, size: number): AsyncGenerator<Reply<Page<Element>>> {
-  const { bucket, query, signal, limit = Infinity } = listing;
-  if (limit < 0 || Math.floor(limit) !== limit) throw invalidArgument(`limit is ${limit}: use a whole number of keys`);
-  let cursor = "";
-  for (let left = limit; left > 0; ) {
-    const target = `/v1/kv/${checkBucket(bucket)}?limit=${Math.min(left, size)}${query}${queryOf(listing)}${cursor}`;
-    const page = await transport.send<Page<Element>>({ method: "GET", target, readOnly: true, signal });
-    yield page;
-    if (!page.body.cursor) return;
-    left -= page.body.keys.length;
-    cursor = `&cursor=${encodeURIComponent(page.body.cursor)}`;
+export async function listPage<T>(transport: Transport, listing: Listing): Promise<Page<T>> {
+  const page = await readPage<WireListed>(transport, withValues(listing), listing.limit ?? DEFAULT_PAGE_SIZE, listing.cursor);
+  return { entries: entriesOf<T>(listing, page), cursor: page.body.cursor };
+}
+
+function withValues(listing: Listing): Listing {
+  return { ...listing, query: `${listing.query}&values=true` };
+}
+
+function entriesOf<T>(listing: Listing, { body, source }: Reply<WirePage<WireListed>>): Entry<T>[] {
+  if (listing.grouped && !body.receipt) {
+    throw invalidArgument("the keys with this prefix are not one group: end it with the bucket's group delimiter");
   }
+  return body.keys.map((wire) => new Entry<T>(listing.bucket, decodeKey(wire.key), wire, source));
+}
+
+async function* pages<Element>(transport: Transport, listing: Listing, size: number): AsyncGenerator<Reply<WirePage<Element>>> {
+  const { limit = Infinity } = listing;
+  if (limit < 0 || Math.floor(limit) !== limit) throw invalidArgument(`limit is ${limit}: use a whole number of keys`);
+  let cursor: string | undefined;
+  for (let left = limit; left > 0; ) {
+    const page: Reply<WirePage<Element>> = await readPage(transport, listing, Math.min(left, size), cursor);
+    yield page;
+    cursor = page.body.cursor;
+    if (!cursor) return;
+    left -= page.body.keys.length;
+  }
+}
+
+function readPage<Element>(transport: Transport, listing: Listing, size: number, cursor?: string): Promise<Reply<WirePage<Element>>> {
+  const position = cursor ? parameter("cursor", cursor) : "";
+  const target = `/v1/kv/${checkBucket(listing.bucket)}?${parameter("limit", size)}${listing.query}${queryOf(listing)}${position}`;
+  return transport.send({ method: "GET", target, readOnly: true }, transport.newCall(listing.signal));
 }
 
 export function rangeQuery(options: GroupOptions | FindOptions): string {
@@ -58,7 +86,9 @@ export function rangeQuery(options: GroupOptions | FindOptions): string {
   if (options.from !== undefined) query += parameter("from", options.from);
   if (options.to !== undefined) query += parameter("to", options.to);
   if ("is" in options) {
-    for (const value of [options.is].flat()) query += parameter("is", value);
+    const values = [options.is].flat();
+    if (values.length === 0) throw invalidArgument('"is" is empty, and would match every key: give it a value, or leave it out');
+    for (const value of values) query += parameter("is", value);
   }
   return query;
 }

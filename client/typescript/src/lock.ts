@@ -1,18 +1,18 @@
 // All times in this file are those of performance.now().
 
 import type { WireEntry } from "./entry.js";
-import { aborted, asResult, invalidArgument, LockLostError, RondoError } from "./errors.js";
+import { aborted, asResult, invalidArgument, LockHeldError, LockLostError, RondoError } from "./errors.js";
 import { IdempotentWrite, isIdempotencyKeyRejected, type Sender } from "./idempotency.js";
+import type { Call } from "./limiter.js";
 import { queryOf } from "./options.js";
 import { markUncertain, type Request } from "./request.js";
 import { MAX_BACKOFF_MS, sleep, waitToRetry } from "./retry.js";
-import type { Transport } from "./transport.js";
+import type { Reply, Transport } from "./transport.js";
+import type { EncodedValue } from "./values.js";
 
 const DEFAULT_LEASE_MS = 30_000;
 /** Limits one long poll, during which a waiter cannot detect that its node has stalled. */
 const MAX_POLL_MS = 5000;
-/** For how long an attempt to take a lock may continue after its caller has given up. */
-const ACQUIRE_GRACE_MS = 1000;
 
 // A lock has no queue. Two delays prevent starvation: after a release, clients that have waited longer
 // retry earlier, and a client that keeps reacquiring the lock yields.
@@ -29,12 +29,19 @@ export interface Streak {
   ends: number;
 }
 
+/** A write of a lock's key, which can be sent again until its outcome is known. */
+interface LockWrite {
+  request: Request;
+  state: IdempotentWrite;
+}
+
 /** A lease-based distributed lock. See Client.lock. */
 export class Lock {
   readonly #transport: Transport;
   readonly #sender: Sender;
   readonly #get: Request;
   readonly #put: Request;
+  readonly #creation: LockWrite;
   readonly #ttl: number;
   /** How long after a write the key is renewed. */
   readonly #renewAfter: number;
@@ -46,21 +53,23 @@ export class Lock {
   #revision = "";
   /** A lower bound for the time of the last write. The key expires one TTL later. */
   #lastWrite = 0;
+  /** The last write that was sent. */
+  #latest: LockWrite | undefined;
   #streakBegan = 0;
   #renewing: Promise<LockLostError | undefined> | undefined;
-  #unlocking: Promise<void> | undefined;
+  #unlocking: Promise<RondoError | undefined> | undefined;
 
   /** @internal */
-  constructor(transport: Transport, target: string, body: string | Uint8Array, ttlMs = DEFAULT_LEASE_MS) {
+  constructor(transport: Transport, target: string, { body, contentType }: EncodedValue, ttlMs = DEFAULT_LEASE_MS) {
     if (ttlMs === Infinity) throw invalidArgument("ttlMs is Infinity, but a lock must expire if its holder dies");
     this.#transport = transport;
     this.#ttl = ttlMs;
     this.#renewAfter = ttlMs / 3;
-    this.#attemptTimeout = Math.min(ttlMs / 6, 60_000);
-    const timeoutMs = Math.min(transport.timeoutMs ?? Infinity, this.#attemptTimeout);
-    this.#get = { method: "GET", target, readOnly: true, timeoutMs };
-    this.#put = { method: "PUT", target: target + queryOf({ ttlMs }), readOnly: false, timeoutMs, body };
+    this.#attemptTimeout = Math.min(ttlMs / 6, transport.timeLimitMs);
+    this.#get = { method: "GET", target, readOnly: true };
+    this.#put = { method: "PUT", target: target + queryOf({ ttlMs }), readOnly: false, headers: { "Content-Type": contentType }, body };
     this.#sender = transport.senders.acquire();
+    this.#creation = this.#newWrite(this.#put, { "If-None-Match": "*" });
   }
 
   /**
@@ -85,15 +94,43 @@ export class Lock {
 
   /**
    * Releases the lock. Throws LockLostError if it was lost earlier, in which case another client may have
-   * done the same work. After any other error, the lease expires.
+   * done the same work. If only the release fails, the lease expires. That error is returned instead of
+   * thrown, because the work has succeeded, and must not be repeated.
    */
-  unlock(): Promise<void> {
+  unlock(): Promise<RondoError | undefined> {
     this.#unlocking ??= this.#release().finally(() => this.#transport.senders.release(this.#sender));
     return this.#unlocking;
   }
 
   /** @internal Fails only if the signal is aborted, or on a permanent error. */
-  async acquire(signal: AbortSignal | undefined): Promise<void> {
+  acquire(signal: AbortSignal | undefined): Promise<void> {
+    return this.#hold(this.#waitAndCreate(signal));
+  }
+
+  /** @internal */
+  async acquireIfFree(signal: AbortSignal | undefined): Promise<void> {
+    const error = await this.#hold(this.#tryAcquire(signal)).catch(asResult);
+    if (error) throw error.code === "precondition_failed" ? new LockHeldError() : error;
+  }
+
+  /** Renews the lease once an acquisition has succeeded, or else undoes it. */
+  async #hold(acquisition: Promise<void>): Promise<undefined> {
+    try {
+      await acquisition;
+    } catch (error) {
+      // The key may be ours, and would block everyone for a whole lease. The caller need not wait for its
+      // deletion, and already has an error. After another one, the lease expires.
+      const mayOwnKey = this.#revision !== "" || this.#latest?.state.uncertain;
+      const deletion = mayOwnKey ? this.#deleteKey() : Promise.resolve();
+      void deletion.finally(() => this.#transport.senders.release(this.#sender));
+      throw error;
+    }
+    this.#streakBegan ||= performance.now();
+    this.#renewing = this.#renew();
+    return undefined;
+  }
+
+  async #waitAndCreate(signal: AbortSignal | undefined): Promise<void> {
     const began = performance.now();
     let streak = this.#transport.streaks.get(this.#get.target);
     if (streak && began - streak.began >= MAX_STREAK_MS) {
@@ -101,17 +138,16 @@ export class Lock {
       streak = undefined;
     }
 
-    const write = new IdempotentWrite(this.#transport, this.#sender);
+    const write = this.#creation.state;
     for (let failures = 0; ; ) {
-      // An interrupted attempt may still create the key, which would block everyone for a whole lease.
-      const error = await withGrace(signal, (extended) => this.#tryAcquire(write, extended)).catch(asResult);
+      const error = await this.#tryAcquire(signal).catch(asResult);
       if (!error) break;
       streak = undefined;
       if (error.code === "precondition_failed") {
         failures = 0;
         // An attempt that old is no longer expected to arrive.
         if (performance.now() - write.issued > this.#ttl) write.uncertain = false;
-        await this.#awaitRelease(write, began, signal);
+        await this.#awaitRelease(began, signal);
       } else if (isIdempotencyKeyRejected(error) && error.circumstances.followsUncertain) {
         // The outcome of the earlier attempt is unknowable. If it took the lock, the lease expires.
         write.uncertain = false;
@@ -119,54 +155,62 @@ export class Lock {
         failures++;
         await waitToRetry(failures, error, { signal });
       } else {
-        throw error;
+        throw write.uncertain ? markUncertain(error) : error;
       }
       if (signal?.aborted) throw write.uncertain ? markUncertain(aborted(signal)) : aborted(signal);
     }
-    this.#streakBegan = streak?.began ?? performance.now();
-    this.#renewing = this.#renew();
+    this.#streakBegan = streak?.began ?? 0;
   }
 
-  async #tryAcquire(write: IdempotentWrite, signal: AbortSignal | undefined): Promise<undefined> {
-    await this.#write(write, { ...this.#put, headers: { "If-None-Match": "*" }, signal });
+  async #tryAcquire(signal: AbortSignal | undefined): Promise<void> {
+    const call = this.#transport.newCall(signal);
+    await this.#transport.requests.run(call, () => this.#send(this.#creation, call));
     this.#token = BigInt(this.#revision);
-    write.uncertain = false;
     // The answer may be the replay of a much earlier attempt, whose key has expired or soon will.
     // Only a renewal proves that the lock is still ours.
     while (performance.now() - this.#lastWrite >= this.#renewAfter) {
-      const error = await this.#writeIfUnchanged({ ...this.#put, signal });
+      const error = await this.#writeIfUnchanged(this.#put, { until: performance.now() + this.#ttl, signal });
       if (error) throw markUncertain(error);
     }
-    return undefined;
   }
 
   /** Long-polls the key, and returns when it is worth trying to take it again. */
-  async #awaitRelease(write: IdempotentWrite, waitingSince: number, signal: AbortSignal | undefined): Promise<void> {
-    let poll = { ...this.#get, signal };
+  async #awaitRelease(waitingSince: number, signal: AbortSignal | undefined): Promise<void> {
     for (let revision = ""; ; ) {
-      const reply = await this.#transport.send<WireEntry>(poll).catch(asResult);
-      if (reply.status === 304) return;
-      if (reply.status === 404) {
+      const reply = await this.#poll(revision, signal).catch(asResult);
+      if (reply?.status === 304) return;
+      if (reply?.status === 404) {
         const waitedSeconds = (performance.now() - waitingSince) / 1000;
         await sleep(MAX_HANDOFF_DELAY_MS / (1 + waitedSeconds), signal);
         return;
       }
-      if (reply instanceof RondoError || reply.body.context === revision) {
-        // Fall back to polling: the user may not read the key, or the node has too many long polls.
+      if (!reply || reply instanceof RondoError || reply.body.context === revision) {
+        // Fall back to polling: the user may not read the key, or there are too many long polls.
         await sleep(Math.min(this.#ttl / 20, MAX_BACKOFF_MS), signal);
         return;
       }
-      if (write.uncertain && revision !== "") return; // the new holder may be our own earlier attempt
+      if (this.#creation.state.uncertain && revision !== "") return; // the new holder may be our own earlier attempt
       revision = reply.body.context;
-      poll = { ...poll, headers: { "If-None-Match": `"${revision}"` }, waitMs: Math.min(this.#ttl / 10, MAX_POLL_MS) };
     }
+  }
+
+  /** Reads the key. With a revision, it waits for another one, or returns undefined if there is no slot for that. */
+  async #poll(revision: string, signal: AbortSignal | undefined): Promise<Reply<WireEntry> | undefined> {
+    const transport = this.#transport;
+    const until = performance.now() + this.#attemptTimeout;
+    if (revision === "") return transport.send(this.#get, { until, signal });
+    if (transport.polls.isFull) return undefined;
+    const waitMs = Math.min(this.#ttl / 10, MAX_POLL_MS);
+    const call = { until: until + waitMs, signal };
+    const request = { ...this.#get, headers: { "If-None-Match": `"${revision}"` }, waitMs };
+    return transport.polls.run(call, () => transport.sendRound(request, call));
   }
 
   /** Renews the lease until unlock, or until the lock is lost. */
   async #renew(): Promise<LockLostError | undefined> {
     while (await sleep(this.#lastWrite + this.#renewAfter - performance.now(), this.signal)) {
       // unlock does not interrupt a renewal, because that would leave the revision unknown.
-      const error = await this.#writeIfUnchanged({ ...this.#put, until: this.#safeUntil });
+      const error = await this.#writeIfUnchanged(this.#put, { until: this.#safeUntil });
       if (!error) continue;
       const lost = new LockLostError(error);
       this.#held.abort(lost);
@@ -175,15 +219,15 @@ export class Lock {
     return undefined;
   }
 
-  async #release(): Promise<void> {
+  async #release(): Promise<RondoError | undefined> {
     if (!this.signal.aborted) this.#held.abort(); // the getter notices a lease that has run out
     const lost = (await this.#renewing) ?? this.#held.signal.reason;
     if (lost instanceof LockLostError) throw lost;
 
     const began = performance.now();
-    const until = began + this.#renewAfter;
-    const error = await this.#writeIfUnchanged({ ...this.#get, method: "DELETE", readOnly: false, until });
-    if (error) throw error.code === "precondition_failed" ? new LockLostError(error) : error;
+    const error = await this.#deleteKey();
+    if (error?.code === "precondition_failed") throw new LockLostError(error);
+    if (error) return error;
 
     // A waiter needs about two round trips: one to see the release, and one to take the lock.
     const now = performance.now();
@@ -193,39 +237,47 @@ export class Lock {
       if (streak.ends < now) streaks.delete(target);
     }
     streaks.set(this.#get.target, { began: this.#streakBegan, ends });
+    return undefined;
   }
 
-  /** Writes or deletes the key if it still has our revision. It retries until the request's signal or time limit. */
-  async #writeIfUnchanged(request: Request): Promise<RondoError | undefined> {
-    const conditional = { ...request, headers: { "If-Match": `"${this.#revision}"` }, conditions: [this.#revision] };
-    const write = new IdempotentWrite(this.#transport, this.#sender);
+  /** Deletes the key if it is still ours. */
+  async #deleteKey(): Promise<RondoError | undefined> {
+    const call = { until: performance.now() + Math.min(this.#renewAfter, this.#transport.timeLimitMs) };
+    if (this.#latest?.state.uncertain) {
+      // Its replay reveals the revision, and keeps a delayed attempt from being applied later.
+      const error = await this.#sendUntilAnswered(this.#latest, call);
+      if (error) return error;
+    }
+    return this.#writeIfUnchanged({ ...this.#get, method: "DELETE", readOnly: false }, call);
+  }
+
+  #newWrite(request: Request, condition: Record<string, string>): LockWrite {
+    const headers = { ...request.headers, ...condition };
+    return { request: { ...request, headers }, state: new IdempotentWrite(this.#transport, this.#sender) };
+  }
+
+  /** Writes or deletes the key if it still has our revision. */
+  #writeIfUnchanged(request: Request, call: Call): Promise<RondoError | undefined> {
+    const write = this.#newWrite({ ...request, conditions: [this.#revision] }, { "If-Match": `"${this.#revision}"` });
+    return this.#sendUntilAnswered(write, call);
+  }
+
+  /** Retries a write after temporary errors, until the call ends. */
+  async #sendUntilAnswered(write: LockWrite, call: Call): Promise<RondoError | undefined> {
     for (let tries = 1; ; tries++) {
-      const error = await this.#write(write, conditional).then(() => undefined, asResult);
-      if (!error?.temporary || !(await waitToRetry(tries, error, request))) return error;
+      const error = await this.#transport.leases.run(call, () => this.#send(write, call)).catch(asResult);
+      if (!error?.temporary || !(await waitToRetry(tries, error, call))) return error;
     }
   }
 
-  async #write(write: IdempotentWrite, request: Request): Promise<void> {
-    const until = Math.min(performance.now() + this.#attemptTimeout, request.until ?? Infinity);
-    const { body } = await write.send<WireEntry>({ ...request, until });
+  /** Makes one attempt at a write. */
+  async #send(write: LockWrite, call: Call): Promise<undefined> {
+    const until = Math.min(performance.now() + this.#attemptTimeout, call.until);
+    this.#latest = write;
+    const { body } = await write.state.send<WireEntry>(write.request, { until, signal: call.signal });
+    write.state.uncertain = false;
     this.#revision = body.context;
-    this.#lastWrite = write.issued;
-  }
-}
-
-/** Runs an attempt with a signal that is aborted ACQUIRE_GRACE_MS after the caller's. */
-async function withGrace<T>(signal: AbortSignal | undefined, attempt: (signal?: AbortSignal) => Promise<T>): Promise<T> {
-  if (!signal || signal.aborted) return attempt(signal);
-  const extended = new AbortController();
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const startTimer = () => {
-    timer = setTimeout(() => extended.abort(signal.reason), ACQUIRE_GRACE_MS);
-  };
-  signal.addEventListener("abort", startTimer);
-  try {
-    return await attempt(extended.signal);
-  } finally {
-    signal.removeEventListener("abort", startTimer);
-    clearTimeout(timer);
+    this.#lastWrite = write.state.issued;
+    return undefined;
   }
 }

@@ -13,8 +13,8 @@ export class Node {
   /** The end of its penalty, in the time of performance.now(). */
   silentUntil = 0;
 
-  constructor(address: string) {
-    const url = parseAddress(address.trim());
+  constructor(address: string, defaultScheme: string) {
+    const url = parseAddress(address.trim(), defaultScheme);
     this.url = url.origin + url.pathname.replace(/\/+$/, "");
     this.exposed = url.protocol === "http:" && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname);
   }
@@ -28,17 +28,17 @@ export class Node {
   }
 }
 
-function parseAddress(address: string): URL {
+function parseAddress(address: string, defaultScheme: string): URL {
   if (address.includes("@")) throw invalidArgument("node address: leave out the user and the password");
   const usage = `node address "${address}": use http://host:port or https://host:port`;
   const bare = !address.includes("://");
   let url: URL;
   try {
-    url = new URL(bare ? `http://${address}` : address);
+    url = new URL(bare ? `${defaultScheme}://${address}` : address);
   } catch {
     throw invalidArgument(usage);
   }
-  if (!/^https?:$/.test(url.protocol) || /^\/|[?#,]/.test(address)) throw invalidArgument(usage);
+  if (!/^https?:$/.test(url.protocol) || /^\/|[?#]/.test(address)) throw invalidArgument(usage);
   if (bare && !/:\d+(\/|$)/.test(address)) url.port = "7070";
   return url;
 }

@@ -1,9 +1,10 @@
 // The operations of batches and transactions.
 
-import { encodeValue, targetOf, toBase64 } from "./encoding.js";
+import { keyBytes, LONE_SURROGATE, targetOf, toBase64 } from "./encoding.js";
 import type { Key } from "./entry.js";
 import { invalidArgument } from "./errors.js";
 import { checkOptions, encodeTtl, type ValueOptions } from "./options.js";
+import { encodeValue, JSON_TYPE } from "./values.js";
 
 type Write =
   | ({ put: Key; value: unknown; context?: string } & ValueOptions)
@@ -46,9 +47,9 @@ export class PreparedOperation {
     this.context = fields.context;
     if (action !== "put" && action !== "patch") return;
 
-    const value = encodeValue(fields.value, fields.contentType);
-    this.#valueFields = typeof value === "string" ? `,"value":${value}` : `,"base64":"${toBase64(value)}"`;
-    if (fields.contentType !== undefined) this.#valueFields += `,"content_type":${JSON.stringify(fields.contentType)}`;
+    const { body, contentType } = encodeValue(fields.value, action === "patch" ? JSON_TYPE : fields.contentType);
+    this.#valueFields = typeof body === "string" ? `,"value":${body}` : `,"base64":"${toBase64(body)}"`;
+    if (action === "put") this.#valueFields += `,"content_type":${JSON.stringify(contentType)}`;
     if (fields.ttlMs !== undefined) this.#valueFields += `,"ttl":"${encodeTtl(fields.ttlMs)}"`;
   }
 
@@ -58,7 +59,8 @@ export class PreparedOperation {
 
   /** Returns the JSON fields, without the bucket and without the enclosing braces. */
   encode(): string {
-    const key = typeof this.key === "string" ? this.key : { base64: toBase64(this.key) };
+    const isText = typeof this.key === "string" && !LONE_SURROGATE.test(this.key);
+    const key = isText ? this.key : { base64: toBase64(keyBytes(this.key)) };
     return JSON.stringify({ [this.action]: key, context: this.context }).slice(1, -1) + this.#valueFields;
   }
 }

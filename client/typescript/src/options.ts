@@ -2,8 +2,21 @@ import type { Key } from "./entry.js";
 import { invalidArgument, type RondoError } from "./errors.js";
 
 export interface Config {
-  /** The time limit that nodes get for each request: 1 to 60,000. The default is the node's, 5 s. */
+  /**
+   * Limits each call, with all its retries and its wait for maxInFlight. The default is 15 s, which do not
+   * run while the call is in a queue that moves.
+   */
   timeoutMs?: number;
+  /**
+   * Limits the concurrent requests, by default to 64. Further calls wait. Watches do not count, and the
+   * renewals and long polls of locks each have a limit of the same size.
+   */
+  maxInFlight?: number;
+  /**
+   * Node.js only: the certificates that this client trusts in place of the system's, such as the output of
+   * "rondo ca". It makes HTTPS the default, and addresses with http:// are then refused.
+   */
+  ca?: string | Uint8Array;
   /** Optional, because a password identifies its user. Web pages of other origins must leave it out. */
   user?: string;
   password?: string;
@@ -64,7 +77,7 @@ export interface DeleteOptions extends Omit<BatchOptions, "r">, CommitOptions {
 export interface ValueOptions {
   /** The time to live: at least 1,000, or Infinity. The default is the bucket's setting. */
   ttlMs?: number;
-  /** The default is JSON. For a Uint8Array, the node detects JSON, text or binary. */
+  /** The default is application/json, or for a Uint8Array application/octet-stream. */
   contentType?: string;
 }
 
@@ -94,20 +107,46 @@ export interface FindOptions extends RangeOptions<IndexValue> {
   is?: IndexValue | readonly IndexValue[];
 }
 
+export interface PageOptions extends ReadOptions {
+  /** The size of the page: at most 1,000, and 100 by default. */
+  limit?: number;
+  /** That of the previous page. Leave it out for the first. */
+  cursor?: string;
+}
+
 export interface WatchOptions extends CallOptions {
   r?: "local" | "quorum" | "each" | "all";
   /** Is called whenever no node can serve the watch, before it tries again. Throw to end the watch. */
-  onError?: (error: RondoError) => void;
+  onError?: (error: RondoError) => unknown;
+  /** Is called once, when the loop has received all existing keys, even if there are none. */
+  onReady?: () => unknown;
 }
 
 export interface LockOptions {
+  /** Tells others who holds the lock. */
+  value?: unknown;
   /** For how long the lock outlives a holder that has died: at least 1,000, and 30,000 by default. */
   ttlMs?: number;
-  /**
-   * Limits the wait, but not for how long the lock is held. An attempt that was already sent gets another
-   * second, and may still succeed.
-   */
+  /** Limits the wait, but not for how long the lock is held. */
   signal?: AbortSignal;
+}
+
+/** Changes to the settings of a bucket. Those that are left out stay as they are. */
+export interface BucketConfig {
+  consistency?: "linearizable" | "quorum";
+  resolve?: "siblings" | "lww" | "merge";
+  /** The time to live of values that have none: at least 1,000, or Infinity. */
+  ttlMs?: number;
+  /** The delimiter of key groups, such as "/". */
+  group?: string;
+  /** Replaces all secondary indexes. */
+  index?: readonly string[];
+  n?: number;
+  r?: Level;
+  w?: Level;
+  dw?: Level;
+  sloppy?: boolean;
+  backup?: boolean;
 }
 
 const READ = ["signal", "r", "sloppy"];
@@ -117,7 +156,9 @@ const CONDITIONS = ["context", "ifAbsent", "ifMatch"];
 
 /** The options of each call, because no compiler checks them in JavaScript. */
 export const SUPPORTED = {
-  config: ["timeoutMs", "user", "password", "plainHttp", "fetch"],
+  config: ["timeoutMs", "maxInFlight", "user", "password", "ca", "plainHttp", "fetch"],
+  bucket: ["consistency", "resolve", "ttlMs", "group", "index", "n", "r", "w", "dw", "sloppy", "backup"],
+  call: ["signal"],
   get: [...READ, "fullReceipt", "context"],
   getAll: [...READ, "fullReceipt"],
   put: [...WRITE, ...CONDITIONS, "ttlMs", "contentType"],
@@ -127,16 +168,18 @@ export const SUPPORTED = {
   list: READ,
   group: RANGE,
   find: [...RANGE, "is"],
+  listPage: [...READ, "limit", "cursor"],
+  groupPage: [...RANGE, "cursor"],
+  findPage: [...RANGE, "is", "cursor"],
   batch: [...READ, "w", "dw", "fullReceipt"],
   commit: ["signal", "returnValue"],
-  transact: ["signal"],
-  watch: ["signal", "r", "onError"],
-  lock: ["signal", "ttlMs"],
+  watch: ["signal", "r", "onError", "onReady"],
+  lock: ["signal", "ttlMs", "value"],
 };
 
 /** Refuses what would otherwise be ignored: a typo or an unset variable must not remove a condition. */
 export function checkOptions(options: object, supported: readonly string[]): void {
-  if (typeof options !== "object" || options === null) throw invalidArgument("the options must be an object");
+  if (typeof options !== "object" || options === null) throw invalidArgument(`the options must be an object with any of ${supported.join(", ")}`);
   for (const [name, value] of Object.entries(options)) {
     if (!supported.includes(name)) {
       throw invalidArgument(`"${name}" is not supported here: use ${supported.join(", ")}`);

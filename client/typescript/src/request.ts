@@ -3,7 +3,7 @@
 import { errorOf, NotAppliedError, OutcomeUnknownError, type Problem, type RondoError } from "./errors.js";
 
 /** Everything but Node.js is treated like a browser, about whose fetch the least can be assumed. */
-export const IS_NODE = typeof navigator === "undefined" || /^Node\.js/.test(navigator.userAgent);
+export const IS_NODE = typeof navigator === "undefined" ? "process" in globalThis : /^Node\.js/.test(navigator.userAgent);
 
 export interface Request {
   method: string;
@@ -17,11 +17,6 @@ export interface Request {
   keyIssued?: number;
   /** The context that each operation requires, if any. */
   conditions?: (string | undefined)[];
-  signal?: AbortSignal;
-  /** Replaces Config.timeoutMs. */
-  timeoutMs?: number;
-  /** When the caller gives up, in the time of performance.now(). */
-  until?: number;
   /** For how long a long poll asks the node to hold back its response. */
   waitMs?: number;
   /** The response is complete with its headers, and the caller reads the body. */
@@ -59,7 +54,7 @@ export function isRevision(context: string | undefined): boolean {
 
 /** If the client is still there to receive this error, the write was not late, and a clock is wrong. */
 export function isDeadlineRefusal(error: unknown): boolean {
-  return error instanceof NotAppliedError && error.problem.detail.includes("the deadline had passed");
+  return error instanceof NotAppliedError && error.code === "deadline_passed";
 }
 
 /** Turns the error of one attempt into that of the whole write, given that another may be applied. */
@@ -69,7 +64,7 @@ export function markUncertain(error: RondoError, conditions: Request["conditions
   const failed = problem.failed ?? [{ index: 0, code: problem.code }];
   const superseded = failed.some(({ index, code }) => code === "precondition_failed" && isRevision(conditions[index]));
   if (!superseded) problem.outcome = "unknown";
-  if (problem.code === "unreachable") problem.code = "no_answer";
+  if (problem.code === "unreachable" || problem.code === "not_sent") problem.code = "no_answer";
   return errorOf(problem, { ...error.circumstances, followsUncertain: true });
 }
 
@@ -116,6 +111,7 @@ interface SystemError {
   message?: string;
   code?: string;
   syscall?: string;
+  host?: string;
   /** One for each address of the host. */
   errors?: SystemError[];
 }
@@ -124,7 +120,7 @@ interface SystemError {
 export function networkError(request: Request, url: string, cause: unknown): RondoError {
   const system = ((cause as Error | undefined)?.cause ?? cause ?? {}) as SystemError;
   const reason = (system.message || system.code || String(cause)).trim();
-  const advice = tlsAdvice(String(system.code));
+  const advice = tlsAdvice(system);
   if (advice || neverConnected(system)) {
     const detail = `connect to ${url}: ${reason}${advice && `: ${advice}`}`;
     return errorOf({ status: 0, code: "unreachable", detail }, { cause, permanent: advice !== "" });
@@ -138,16 +134,19 @@ export function networkError(request: Request, url: string, cause: unknown): Ron
 function neverConnected(error: SystemError): boolean {
   if (error.errors?.length) return error.errors.every(neverConnected);
   if (error.syscall === "connect" || error.syscall === "getaddrinfo") return true;
-  return error.code === "UND_ERR_CONNECT_TIMEOUT" || /before secure TLS connection/.test(error.message ?? "");
+  // Node.js names a host, but no system call, if the connection ends during the TLS handshake.
+  if (error.code === "ECONNRESET") return error.host !== undefined && error.syscall === undefined;
+  return error.code === "UND_ERR_CONNECT_TIMEOUT";
 }
 
-/** Returns advice if the code is that of a failed TLS handshake, and otherwise "". */
-function tlsAdvice(code: string): string {
-  if (code === "ERR_SSL_WRONG_VERSION_NUMBER") return "use http://, or start the node with --secret-file or --http-cert";
+/** Returns advice if the error is that of a failed TLS handshake, and otherwise "". */
+function tlsAdvice({ code = "", syscall }: SystemError): string {
+  const isPlainHttp = code === "ERR_SSL_WRONG_VERSION_NUMBER" || (code === "EPROTO" && syscall === "connect");
+  if (isPlainHttp) return "use http://, or start the node with --secret-file or --http-cert";
   if (code === "ERR_TLS_CERT_ALTNAME_INVALID") return "add the name to the node's --http-names";
   if (code === "CERT_HAS_EXPIRED" || code === "CERT_NOT_YET_VALID") return "check the clocks and the certificate";
   if (/^UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)|SELF_SIGNED_CERT|^CERT_/.test(code)) {
-    return 'set NODE_EXTRA_CA_CERTS to a file with the output of "rondo ca"';
+    return 'pass the output of "rondo ca" as the setting ca';
   }
   return "";
 }

@@ -1,9 +1,31 @@
 import { NO_CONTEXT } from "./entry.js";
+import { isRevision } from "./request.js";
 
 /** The latest context of each key, by target. */
-export class Session extends Map<string, string> {
-  /** Stores the context of a response. NO_CONTEXT does not replace an earlier one, which covers more. */
-  remember(target: string, context: string): void {
-    if (context !== NO_CONTEXT || !this.has(target)) this.set(target, context);
+export class Session {
+  readonly #contexts = new Map<string, string>();
+
+  /** Returns the context to send with an action, such as "get" or "patch". */
+  context(target: string, action: string): string | undefined {
+    const context = this.#contexts.get(target);
+    // These would be conditions, but a patch applies to whatever the value is.
+    if (action === "patch" && (context === NO_CONTEXT || isRevision(context))) return undefined;
+    return context;
+  }
+
+  /** Stores the context of the response to an action. */
+  remember(target: string, action: string, { context, versions }: { context: string; versions: unknown[] }): void {
+    // The revision of a tombstone stops matching when that is garbage collected.
+    const isAbsent = action === "delete" || (action === "get" && versions.length === 0);
+    const latest = isAbsent && isRevision(context) ? NO_CONTEXT : context;
+    // A causal context covers more than NO_CONTEXT. But a linearizable key is never stale.
+    const earlier = this.#contexts.get(target);
+    if (latest !== NO_CONTEXT || earlier === undefined || isRevision(earlier)) this.#contexts.set(target, latest);
+  }
+
+  forget(bucket: string): void {
+    for (const target of this.#contexts.keys()) {
+      if (target.startsWith(`/v1/kv/${bucket}/`)) this.#contexts.delete(target);
+    }
   }
 }

@@ -2,15 +2,21 @@ import { toBase64 } from "./encoding.js";
 import { Source } from "./entry.js";
 import { invalidArgument, RondoError } from "./errors.js";
 import { type Attempt, Failover } from "./failover.js";
+import { fetchTrusting } from "./https.js";
 import { Senders } from "./idempotency.js";
+import { type Call, DEFAULT_TIMEOUT_MS, Limiter } from "./limiter.js";
 import type { Streak } from "./lock.js";
 import { Node, Rotation } from "./nodes.js";
 import { checkOptions, type Config, SUPPORTED } from "./options.js";
 import { IS_NODE, isDeadlineRefusal, networkError, parseProblem, type Request, responseError } from "./request.js";
+import { VERSION } from "./version.js";
 
-const DEFAULT_TIME_LIMIT_MS = 15_000;
-/** Extra time for a node's answer after its own timeout. */
-const RESPONSE_GRACE_MS = 2000;
+/** The default of a node that is not configured otherwise. */
+export const USUAL_NODE_TIMEOUT_MS = 5000;
+const MAX_NODE_TIMEOUT_MS = 60_000;
+/** Is set aside for a node's answer after its own timeout. */
+const MAX_ANSWER_TIME_MS = 2000;
+const DEFAULT_MAX_IN_FLIGHT = 64;
 /** Exceeds the error of Node.clockOffset, so that no node ends a write for which its caller still waits. */
 const DEADLINE_MARGIN_MS = 2000;
 /** Keeps a client from adding a flood of TLS handshakes to an outage. */
@@ -30,10 +36,18 @@ export interface Reply<Body = unknown> {
 /** Sends requests, and holds everything that a client shares with its sessions. */
 export class Transport {
   readonly rotation: Rotation;
-  readonly timeoutMs: number | undefined;
+  readonly timeLimitMs: number;
+  // No request waits for a slot while it holds another, and none holds one while the application's code
+  // runs, so calls cannot deadlock. Watches take no slot.
+  readonly requests: Limiter;
+  /** For renewals and releases of locks, which a burst of other calls must not delay. */
+  readonly leases: Limiter;
+  /** For long polls. A waiter for a lock that gets no slot polls with ordinary requests. */
+  readonly polls: Limiter;
   readonly senders = new Senders();
   /** The locks that were just released, by target. */
   readonly streaks = new Map<string, Streak>();
+  readonly #hasDefaultLimit: boolean;
   readonly #fetch: Config["fetch"];
   readonly #authorization: string | undefined;
   #inFlight = 0;
@@ -42,12 +56,22 @@ export class Transport {
 
   constructor(addresses: readonly string[], config: Config) {
     checkOptions(config, SUPPORTED.config);
-    if (config.timeoutMs !== undefined && !(config.timeoutMs >= 1 && config.timeoutMs <= 60_000)) {
-      throw invalidArgument(`timeoutMs is ${config.timeoutMs}: use 1 to 60000`);
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, maxInFlight = DEFAULT_MAX_IN_FLIGHT, ca } = config;
+    if (!(Number.isFinite(timeoutMs) && timeoutMs >= 1)) throw invalidArgument(`timeoutMs is ${timeoutMs}: use a finite number, at least 1`);
+    if (!(Number.isInteger(maxInFlight) && maxInFlight >= 1)) throw invalidArgument(`maxInFlight is ${maxInFlight}: use a positive integer`);
+    this.timeLimitMs = timeoutMs;
+    this.#hasDefaultLimit = config.timeoutMs === undefined;
+    this.requests = new Limiter(maxInFlight);
+    this.leases = new Limiter(maxInFlight);
+    this.polls = new Limiter(maxInFlight);
+
+    const defaultScheme = ca === undefined ? "http" : "https";
+    this.rotation = new Rotation(addresses.flatMap((list) => list.split(",")).map((address) => new Node(address, defaultScheme)));
+    if (ca !== undefined && config.fetch) throw invalidArgument("set either ca or fetch: your own fetch decides which certificates it trusts");
+    if (ca !== undefined && this.rotation.nodes.some((node) => node.url.startsWith("http:"))) {
+      throw invalidArgument("ca is set, but an address is not encrypted: use https://");
     }
-    this.rotation = new Rotation(addresses.map((address) => new Node(address)));
-    this.timeoutMs = config.timeoutMs && Number(config.timeoutMs);
-    this.#fetch = config.fetch;
+    this.#fetch = ca === undefined ? config.fetch : fetchTrusting(ca);
     this.#authorization = authorizationOf(config);
     const exposed = this.rotation.nodes.find((node) => node.exposed);
     if (exposed && this.#authorization && !config.plainHttp) {
@@ -55,19 +79,22 @@ export class Transport {
     }
   }
 
-  /** Returns how long a request may take on all nodes together. */
-  timeLimit(timeoutMs = this.timeoutMs): number {
-    return timeoutMs === undefined ? DEFAULT_TIME_LIMIT_MS : timeoutMs + RESPONSE_GRACE_MS;
+  /** Starts the time limit of a call. */
+  newCall(signal: AbortSignal | undefined): Call {
+    return { until: performance.now() + this.timeLimitMs, signal, hasDefaultLimit: this.#hasDefaultLimit };
   }
 
-  /** Sends a request, with one round of failover. */
-  async send<Body>(request: Request): Promise<Reply<Body>> {
-    const limit = this.timeLimit(request.timeoutMs) + (request.waitMs ?? 0);
-    const until = Math.min(performance.now() + limit, request.until ?? Infinity);
-    let result = await Failover.run(this, request, until);
+  /** Waits for a slot, and makes one round through the nodes. */
+  send<Body>(request: Request, call: Call): Promise<Reply<Body>> {
+    return this.requests.run(call, () => this.sendRound<Body>(request, call));
+  }
+
+  /** Makes one round through the nodes. The caller has a slot, or needs none. */
+  async sendRound<Body>(request: Request, call: Call): Promise<Reply<Body>> {
+    let result = await Failover.run(this, request, call);
     if (isDeadlineRefusal(result)) {
       // A corrected deadline might fail again, because the nodes behind one address can disagree.
-      result = await Failover.run(this, { ...request, omitDeadline: true }, until);
+      result = await Failover.run(this, { ...request, omitDeadline: true }, call);
     }
     if (result instanceof RondoError) throw result;
     return result as Reply<Body>;
@@ -103,7 +130,7 @@ export class Transport {
 
   #url(request: Request, node: Node, until: number): string {
     let url = node.url + request.target;
-    const timeoutMs = request.timeoutMs ?? this.timeoutMs;
+    const timeoutMs = this.#nodeTimeout(until - performance.now() - (request.waitMs ?? 0));
     if (timeoutMs !== undefined && !request.stream) url += `&timeout=${Math.ceil(timeoutMs)}ms`;
     if (request.waitMs !== undefined) url += `&wait=${Math.ceil(request.waitMs)}ms`;
     if (!request.readOnly && !request.omitDeadline) {
@@ -114,8 +141,16 @@ export class Transport {
     return url.replace("?&", "?");
   }
 
+  /** Returns a timeout that lets the node report an outcome in time, or undefined for its own. */
+  #nodeTimeout(left: number): number | undefined {
+    const timeoutMs = left - Math.min(left / 5, MAX_ANSWER_TIME_MS);
+    if (this.#hasDefaultLimit && timeoutMs >= USUAL_NODE_TIMEOUT_MS) return undefined;
+    return Math.min(Math.max(timeoutMs, 1), MAX_NODE_TIMEOUT_MS);
+  }
+
   #init(request: Request, attempt: Attempt): RequestInit {
     const headers = { ...request.headers };
+    if (IS_NODE) headers["User-Agent"] = `rondo-typescript/${VERSION}`;
     if (this.#authorization) headers["Authorization"] = this.#authorization;
     if (request.idempotencyKey) headers["Idempotency-Key"] = request.idempotencyKey;
     if (this.#connectionsToClose > 0) {
@@ -124,8 +159,9 @@ export class Transport {
     }
     const body = request.body as BodyInit | undefined;
     const init = { method: request.method, headers, body, signal: attempt.controller.signal, redirect: "manual" } as const;
-    // A browser must neither show its login dialog, nor queue a request behind another for the same URL.
-    return IS_NODE ? init : { ...init, credentials: "omit", cache: "no-store" };
+    // Frameworks such as Next.js must not cache a read. A browser must neither queue a request behind
+    // another for the same URL, nor show its login dialog.
+    return IS_NODE ? { ...init, cache: "no-store" } : { ...init, cache: "no-store", credentials: "omit" };
   }
 
   /**

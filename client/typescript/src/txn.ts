@@ -1,7 +1,8 @@
 import { targetOf } from "./encoding.js";
-import { Entry, EXISTS, type Key, NO_CONTEXT, type WireEntry } from "./entry.js";
+import { Entry, EXISTS, type Key, KeyState, NO_CONTEXT, type WireEntry } from "./entry.js";
 import { invalidArgument, NotAppliedError, ResultExpiredError, type RondoError } from "./errors.js";
 import { sendOnce } from "./idempotency.js";
+import type { Call } from "./limiter.js";
 import { type OperationFields, PreparedOperation } from "./operation.js";
 import { checkOptions, type CommitOptions, queryOf, type ValueOptions } from "./options.js";
 import { networkError } from "./request.js";
@@ -22,8 +23,8 @@ export interface TxnResult<T = unknown> {
   revision: string | undefined;
   /** An earlier attempt had committed the transaction. */
   replayed: boolean;
-  /** One for each operation. Writes have versions only with the option returnValue. */
-  results: Entry<T>[];
+  /** One for each operation. That of a get is an Entry. */
+  results: KeyState<T>[];
   receipt: TxnReceipt;
 }
 
@@ -37,21 +38,21 @@ interface WireTxn {
 /** @internal */
 export async function commit<T>(
   transport: Transport,
+  call: Call,
   session: Session | undefined,
   operations: PreparedOperation[],
   options: CommitOptions,
 ): Promise<TxnResult<T>> {
   const writes = operations.filter((operation) => operation.isWrite);
-  for (const write of writes) write.context ??= session?.get(write.target);
+  for (const write of writes) write.context ??= session?.context(write.target, write.action);
   const request = {
     method: "POST",
     target: `/v1/txn?${queryOf(options)}`,
     readOnly: writes.length === 0,
     body: `[${operations.map((operation) => `{"bucket":"${operation.bucket}",${operation.encode()}}`).join(",")}]`,
     conditions: operations.map((operation) => operation.context),
-    signal: options.signal,
   };
-  const sending = request.readOnly ? transport.send<WireTxn>(request) : sendOnce<WireTxn>(transport, request);
+  const sending = request.readOnly ? transport.send<WireTxn>(request, call) : sendOnce<WireTxn>(transport, request, call);
   const { node, body, source } = await sending;
 
   const { revision, replayed = false, receipt } = body;
@@ -60,10 +61,10 @@ export async function commit<T>(
     throw networkError(request, node.url, new Error("the results do not match the operations"));
   }
   const results = wires.map((wire, i) => {
-    const { bucket, key, target } = operations[i]!;
-    // Here NO_CONTEXT also stands for a deleted key, so it does replace an earlier revision.
-    if (wire.context) session?.set(target, wire.context);
-    return new Entry<T>(bucket, key, wire, source);
+    const { action, bucket, key, target } = operations[i]!;
+    const state = action === "get" ? new Entry<T>(bucket, key, wire, source) : new KeyState<T>(bucket, key, wire, source);
+    if (state.context) session?.remember(target, action, state);
+    return state;
   });
   const result = { revision, replayed, results, receipt };
   const wantsValues = options.returnValue || operations.some((operation) => operation.action === "get");
@@ -106,6 +107,7 @@ export class Txn {
     return entry as Entry<T>;
   }
 
+  /** Like Client.put, it replaces the expiry and the content type. */
   put(bucket: string, key: Key, value: unknown, options: ValueOptions = {}): void {
     checkOptions(options, ["ttlMs", "contentType"]);
     this.#write(bucket, { ...options, put: key, value });

@@ -5,12 +5,14 @@ import { listEntries } from "./list.js";
 import { queryOf, type WatchOptions } from "./options.js";
 import { networkError } from "./request.js";
 import { waitToRetry } from "./retry.js";
+import { type Reader, readLines } from "./stream.js";
 import type { Transport } from "./transport.js";
 
 /** A healthy node sends a heartbeat every ten seconds. */
 const IDLE_TIMEOUT_MS = 22_000;
 
-type Reader = ReadableStreamDefaultReader<Uint8Array>;
+/** Follows the keys that a watch has listed. */
+const ALL_KEYS_YIELDED = Symbol();
 
 interface WireEvent extends WireEntry {
   key?: WireKey;
@@ -35,13 +37,26 @@ export class Watcher<T> {
   ) {}
 
   async *run(): AsyncGenerator<Entry<T>, void> {
+    let { onReady } = this.options;
+    for await (const item of this.#follow()) {
+      if (item !== ALL_KEYS_YIELDED) {
+        yield item;
+        continue;
+      }
+      await onReady?.(); // here, no retry loop catches its errors
+      onReady = undefined;
+    }
+  }
+
+  /** Opens one stream after another. */
+  async *#follow(): AsyncGenerator<Entry<T> | typeof ALL_KEYS_YIELDED, void> {
     const { signal, onError } = this.options;
     for (let failures = 0; ; failures++) {
       let error: RondoError | undefined;
       try {
-        for await (const entry of this.#stream()) {
+        for await (const item of this.#stream()) {
           if (signal?.aborted) return;
-          if (this.#recordChange(entry)) yield entry;
+          if (item === ALL_KEYS_YIELDED || this.#recordChange(item)) yield item;
         }
       } catch (thrown) {
         error = asResult(thrown);
@@ -54,20 +69,20 @@ export class Watcher<T> {
         // A drop of the bucket between two pages invalidates the cursor.
         const wasDropped = this.#phase === "listing" && error instanceof InvalidArgumentError;
         if (!error.temporary && !wasDropped) throw error;
-        onError?.(error);
+        await onError?.(error);
       }
       if (!(await waitToRetry(failures, error, { signal }))) return;
     }
   }
 
   /** Opens one stream, and yields its keys until it ends. */
-  async *#stream(): AsyncGenerator<Entry<T>> {
+  async *#stream(): AsyncGenerator<Entry<T> | typeof ALL_KEYS_YIELDED> {
     this.#phase = "connecting";
     const { signal } = this.options;
     const query = `since=${escapeKey(this.#resumeToken)}${prefixQuery(this.prefix)}${queryOf(this.options)}`;
     const target = `/v1/watch/${checkBucket(this.bucket)}?${query}`;
-    const request = { method: "GET", target, readOnly: true, stream: true, signal };
-    const { node, body } = await this.transport.send<Reader>(request);
+    const request = { method: "GET", target, readOnly: true, stream: true };
+    const { node, body } = await this.transport.sendRound<Reader>(request, this.transport.newCall(signal));
     const onBreak = (cause: unknown) => {
       // A node ends the stream only if it can no longer serve it.
       if (!signal?.aborted) this.transport.rotation.demote(node);
@@ -79,6 +94,7 @@ export class Watcher<T> {
         this.#phase = "listing";
         this.#resumeToken = "";
         yield* this.#allKeys();
+        yield ALL_KEYS_YIELDED;
       }
       this.#phase = "following";
       this.#resumeToken = event.resume_token ?? this.#resumeToken;
@@ -108,33 +124,16 @@ export class Watcher<T> {
   }
 }
 
-/** Yields the complete lines of a stream. However that ends, it throws the result of onBreak. */
+/** Yields the events of a stream. However that ends, it throws the result of onBreak. */
 async function* readEvents(
   reader: Reader,
   signal: AbortSignal | undefined,
   onBreak: (cause: unknown) => RondoError,
 ): AsyncGenerator<[WireEvent, Source]> {
-  const cancel = () => void reader.cancel().catch(() => {}); // it fails only if the stream has broken already
-  const decoder = new TextDecoder();
-  signal?.addEventListener("abort", cancel);
   try {
-    let partial = "";
-    while (!signal?.aborted) {
-      const idle = setTimeout(cancel, IDLE_TIMEOUT_MS);
-      const read = await reader.read().finally(() => clearTimeout(idle));
-      if (read.done) break;
-      const lines = decoder.decode(read.value, { stream: true }).split("\n");
-      lines[0] = partial + lines[0];
-      partial = lines.pop()!;
-      for (const line of lines) {
-        if (line.trim()) yield [JSON.parse(line), new Source(line)];
-      }
-    }
+    for await (const line of readLines(reader, signal, () => IDLE_TIMEOUT_MS)) yield [JSON.parse(line), new Source(line)];
   } catch (error) {
     throw onBreak(error);
-  } finally {
-    signal?.removeEventListener("abort", cancel);
-    cancel();
   }
   throw onBreak(new Error("the stream has ended or is silent"));
 }

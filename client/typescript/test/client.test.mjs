@@ -2,9 +2,10 @@
 // particular to JavaScript.
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
+import { readFileSync } from "node:fs";
 import test from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { Client, InvalidArgumentError, LockLostError, OutcomeUnknownError, SiblingsError } from "rondodb";
+import { Client, InexactNumberError, InvalidArgumentError, LockHeldError, LockLostError, OutcomeUnknownError, SiblingsError } from "rondodb";
 
 // Runs a test whose clock jumps to the next timer whenever it has nothing else to do.
 function virtual(name, body) {
@@ -33,19 +34,20 @@ function virtual(name, body) {
 }
 
 // Returns a client whose requests get these responses in turn. The last one repeats.
-function scripted(responses, nodes = ["a", "b", "c"]) {
+function scripted(responses, nodes = ["a", "b", "c"], config = {}) {
   const requests = [];
   const fetch = async (url, init) => {
     requests.push({ ...init, url: new URL(url), at: performance.now() });
     return responses[Math.min(requests.length, responses.length) - 1](init);
   };
-  return { db: new Client(nodes, { fetch }), requests, hosts: () => requests.map(({ url }) => url.hostname).join("") };
+  return { db: new Client(nodes, { ...config, fetch }), requests, hosts: () => requests.map(({ url }) => url.hostname).join("") };
 }
 
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const json = (body, status = 200) => () => new Response(JSON.stringify(body), { status });
 const ok = json({ context: "9007199254740993" });
 const unavailable = json({ code: "quorum_unavailable", outcome: "not_applied" }, 503);
+const conflict = json({ code: "precondition_failed", outcome: "not_applied" }, 412);
 const silent = ({ signal }) => new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 const failure = (cause) => () => Promise.reject(new TypeError("fetch failed", { cause }));
 const entry = (key, ...values) => ({
@@ -128,6 +130,8 @@ virtual("only a failure to connect proves that nothing was sent", async () => {
     [{ errors: [{ syscall: "connect" }, { syscall: "connect" }] }, "not_applied"],
     [{ code: "UND_ERR_CONNECT_TIMEOUT" }, "not_applied"],
     [{ code: "EHOSTUNREACH", syscall: "read" }, "unknown"],
+    [{ code: "ECONNRESET", host: "a" }, "not_applied"], // during the TLS handshake
+    [{ code: "ECONNRESET", syscall: "read" }, "unknown"],
     [undefined, "unknown"],
   ]) {
     await assert.rejects(scripted([failure(cause)]).db.put("b", "k", 1), { outcome });
@@ -167,6 +171,17 @@ virtual("arguments that would silently change their meaning are refused", async 
     () => db.patch("b", "k", { total: NaN }),
     () => db.patch("b", "k", { due: new Date("never") }),
     () => db.put("b", "k", { photo: new Uint8Array(1) }),
+    () => db.put("b", "k", { salt: Buffer.from([1]) }),
+    () => db.put("b", "k", { due: new Date() }),
+    () => db.put("b", "k", { name: undefined }),
+    () => db.put("b", "k", new (class Account {})()),
+    () => db.put("b", "k", "text", { contentType: "image/png" }),
+    () => db.put("b", "k", "1", { contentType: "text/plain;charset=UTF-8" }),
+    () => db.get("b", "\udcc3\udca9"), // another spelling of "é"
+    () => db.lock("b", "k", "me"),
+    () => db.deletePrefix("b", ""),
+    () => db.configureBucket("b", { ttl: "1h" }),
+    () => db.find("b", "email", { is: [] }).next(),
     () => db.list("b", undefined).next(),
     () => db.find("b", "email", { is: undefined }).next(),
     () => db.batch("b", [{ put: "k", value: 1, ifAbsent: true }]),
@@ -175,7 +190,11 @@ virtual("arguments that would silently change their meaning are refused", async 
     () => db.transact([], (txn) => ["é", Buffer.from("é")].forEach((key) => txn.put("b", key, 1))),
     () => db.transact([], (txn) => txn).then((txn) => txn.delete("b", "k")),
     async () => new Client([]),
-    async () => new Client("a,b"),
+    async () => new Client("a,"),
+    async () => new Client("a", { maxInFlight: 0 }),
+    async () => new Client("a", { ca: "ca.pem" }),
+    async () => new Client("http://a", { ca: "-----BEGIN CERTIFICATE-----" }),
+    async () => new Client("a", { ca: "-----BEGIN CERTIFICATE-----", fetch }),
     async () => new Client("https://ann:secret@a"),
     async () => new Client("127.0.0.1.example.org", { password: "secret" }),
     async () => new Client("localhost", { user: "ann", password: "secret\n" }),
@@ -196,6 +215,9 @@ virtual("every call sends its consistency levels", async () => {
     [(db) => db.list("b", "", read).next(), reads],
     [(db) => db.group("b", "g/", read).next(), reads],
     [(db) => db.find("b", "year", read).next(), reads],
+    [(db) => db.listPage("b", "", read), reads],
+    [(db) => db.groupPage("b", "g/", read), reads],
+    [(db) => db.findPage("b", "year", read), reads],
     [(db) => db.put("b", "k", 1, write), writes],
     [(db) => db.patch("b", "k", {}, write), writes],
     [(db) => db.delete("b", "k", write), writes],
@@ -255,10 +277,11 @@ virtual("a watch reports temporary errors, and throws others", async () => {
 virtual("a lock is lost before its lease can expire", async () => {
   for (const outage of [silent, unavailable]) {
     const began = performance.now();
-    const lock = await scripted([() => sleep(1000).then(ok), outage]).db.lock("b", "k", "me");
+    const lock = await scripted([() => sleep(1000).then(ok), outage]).db.lock("b", "k");
     assert.equal(lock.token, 9007199254740993n);
     await new Promise((resolve) => lock.signal.addEventListener("abort", resolve));
-    assert.equal(Math.floor(performance.now() - began), 22_500);
+    assert.ok(performance.now() - began <= 22_500);
+    assert.ok(performance.now() - began > 21_000);
     assert.ok(lock.signal.reason instanceof LockLostError);
     await assert.rejects(lock.unlock(), LockLostError);
   }
@@ -266,7 +289,7 @@ virtual("a lock is lost before its lease can expire", async () => {
 
 virtual("a lock is lost at once after a blocked event loop", async () => {
   const { db, requests } = scripted([ok]);
-  const lock = await db.lock("b", "k", "me");
+  const lock = await db.lock("b", "k");
   performance.now.mock.mockImplementation(() => 22_500); // no timer has fired yet
   await assert.rejects(db.put("b", "guarded", 1, { signal: lock.signal }), { code: "aborted" });
   await assert.rejects(lock.unlock(), LockLostError);
@@ -275,36 +298,173 @@ virtual("a lock is lost at once after a blocked event loop", async () => {
 
 virtual("unlock reports a blocked event loop even if the release fails", async () => {
   const { db } = scripted([ok, json({ code: "permission_denied" }, 403)]);
-  const lock = await db.lock("b", "k", "me");
+  const lock = await db.lock("b", "k");
   performance.now.mock.mockImplementation(() => 60_000); // no timer has fired yet
   await assert.rejects(lock.unlock(), LockLostError);
 });
 
 virtual("a lock that may be an old replay is renewed before it is returned", async () => {
   const { db, requests } = scripted([silent, silent, silent, ok], ["a"]);
-  const lock = await db.lock("b", "k", "me");
+  const lock = await db.lock("b", "k");
   assert.equal(requests.at(-1).headers["If-Match"], `"${lock.token}"`);
   await lock.unlock();
 });
 
-virtual("an attempt to take a lock outlasts its signal by a second", async () => {
-  const lockBriefly = (responses) => {
-    const controller = new AbortController();
-    setTimeout(() => controller.abort(), 100);
-    return scripted(responses).db.lock("b", "k", "me", { signal: controller.signal });
-  };
-  await assert.rejects(lockBriefly([silent]), { code: "aborted", outcome: "unknown" });
-  assert.equal(performance.now(), 1100);
-  const lock = await lockBriefly([(init) => Promise.race([sleep(200).then(ok), silent(init)]), ok]);
-  await lock.unlock();
+virtual("an aborted attempt to take a lock is undone", async () => {
+  const { db, requests } = scripted([silent, ok]);
+  const controller = new AbortController();
+  setTimeout(() => controller.abort(), 100);
+  await assert.rejects(db.lock("b", "k", { signal: controller.signal }), { code: "aborted", outcome: "unknown" });
+  assert.equal(performance.now(), 100);
+  await sleep(1);
+  assert.deepEqual(requests.map(({ method }) => method), ["PUT", "PUT", "DELETE"]);
+  assert.equal(requests[1].headers["Idempotency-Key"], requests[0].headers["Idempotency-Key"]);
+});
+
+virtual("tryLock tells a lock that is held from a cluster that is down", async () => {
+  await assert.rejects(scripted([conflict]).db.tryLock("b", "k"), LockHeldError);
+  await assert.rejects(scripted([failure({ syscall: "connect" })]).db.tryLock("b", "k"), { code: "unreachable" });
+});
+
+virtual("a failed release is returned, not thrown", async () => {
+  const lock = await scripted([ok, json({ code: "permission_denied" }, 403)]).db.lock("b", "k");
+  assert.equal((await lock.unlock()).code, "permission_denied");
 });
 
 virtual("the wait for a lock ends with its signal", async () => {
   const unchanged = () => sleep(3000).then(() => new Response(null, { status: 304 }));
-  const held = json({ code: "precondition_failed" }, 412);
-  const { db, requests } = scripted([held, ok, unchanged, held, ok, silent]);
+  const { db, requests } = scripted([conflict, ok, unchanged, conflict, ok, silent]);
   const controller = new AbortController();
   setTimeout(() => controller.abort(), 4000);
-  await assert.rejects(db.lock("b", "k", "me", { signal: controller.signal }), { code: "aborted", outcome: "not_applied" });
+  await assert.rejects(db.lock("b", "k", { signal: controller.signal }), { code: "aborted", outcome: "not_applied" });
   assert.equal(requests[3].at, 3000);
+});
+
+virtual("timeoutMs covers a call with all its retries", async () => {
+  const alwaysConflict = ({ method }) => (method === "GET" ? ok() : conflict());
+  for (const [response, call, outcome] of [
+    [silent, (db) => db.update("b", "k", () => 1), "not_applied"],
+    [alwaysConflict, (db) => db.update("b", "k", () => 1), "not_applied"],
+    [silent, (db) => db.transact([["b", "k"]], () => 1), "not_applied"],
+    [silent, (db) => db.put("b", "k", 1, { once: true }), "unknown"],
+  ]) {
+    const began = performance.now();
+    await assert.rejects(call(scripted([response], "a,b,c", { timeoutMs: 1000 }).db), { outcome }, String(call));
+    assert.ok(performance.now() - began <= 1000, String(call));
+  }
+});
+
+const slow = () => sleep(1000).then(ok);
+const burst = (db, options) => Promise.allSettled(Array.from({ length: 40 }, () => db.put("b", "k", 1, options)));
+
+virtual("a queue that moves does not use up the default time limit", async () => {
+  const results = await burst(scripted([slow], "a", { maxInFlight: 1 }).db);
+  assert.deepEqual(results.filter(({ status }) => status === "rejected"), []);
+  assert.equal(performance.now(), 40_000);
+});
+
+virtual("a queue that is stuck uses up the default time limit", async () => {
+  const results = await burst(scripted([silent], "a", { maxInFlight: 1 }).db);
+  assert.equal(results.at(-1).reason.code, "not_sent");
+  assert.equal(performance.now(), 15_000);
+});
+
+virtual("timeoutMs includes the queue", async () => {
+  const results = await burst(scripted([slow], "a", { maxInFlight: 1, timeoutMs: 3000 }).db);
+  assert.equal(results.at(-1).reason.outcome, "not_applied");
+  assert.equal(performance.now(), 3000);
+});
+
+virtual("calls share one listener of their signal", async () => {
+  const controller = new AbortController();
+  const results = burst(scripted([silent], "a", { maxInFlight: 20 }).db, { signal: controller.signal });
+  await sleep(1);
+  assert.equal(getEventListeners(controller.signal, "abort").length, 1);
+  controller.abort();
+  const outcomes = (await results).map(({ reason }) => reason.outcome);
+  assert.deepEqual(outcomes, [...Array(20).fill("unknown"), ...Array(20).fill("not_applied")]);
+});
+
+virtual("calls that have started go first, and may make further calls", async () => {
+  const { db, requests } = scripted([slow], "a", { maxInFlight: 1 });
+  await Promise.all([db.update("b", "updated", () => 1), burst(db)]);
+  assert.equal(requests.findLastIndex(({ url }) => url.searchParams.get("key") === "updated"), 2);
+  await db.update("b", "k", async () => (await db.get("b", "other")).exists);
+});
+
+virtual("a full queue does not cost a lock", async () => {
+  const { db } = scripted([slow], "a", { maxInFlight: 1 });
+  const lock = await db.lock("b", "k");
+  await burst(db);
+  assert.equal(await lock.unlock(), undefined);
+});
+
+virtual("deletePrefix continues while it makes progress", async () => {
+  const lines = Array(30).fill('{"deleted":1}\n');
+  const deleteWith = (last, config) => scripted([stream([...lines, last], { close: true })], "a", config).db.deletePrefix("b", "a/");
+  assert.equal(await deleteWith('{"deleted":2,"done":true,"ok":true}\n'), 2);
+  await assert.rejects(deleteWith('{"done":true,"error":"no quorum"}\n'), { code: "incomplete", outcome: "unknown" });
+});
+
+virtual("an integer that a number would round is refused", async () => {
+  const respond = (value) => () => new Response(`{"context":"7","values":[{"value":${value},"content_type":"application/json"}]}`);
+  const { db, requests } = scripted([respond('{"id":1234567890123456789}')]);
+  await assert.rejects(db.update("b", "k", ({ value }) => value), InexactNumberError);
+  assert.equal(requests.length, 1);
+  for (const exact of [2 ** 60, "[1234567890123456789", 0.12345678901234567]) {
+    assert.equal((await scripted([respond(JSON.stringify(exact))]).db.get("b", "k")).value, exact);
+  }
+});
+
+virtual("an update keeps the latest expiry of its siblings", async () => {
+  const version = (expires) => ({ value: 1, content_type: "application/json", expires });
+  const latest = "2030-01-02T03:04:05.123456789Z";
+  for (const [values, name, want] of [
+    [[version("2029-01-01T00:00:00Z"), version(latest)], "expires", latest],
+    [[version(latest), version()], "ttl", "0"],
+  ]) {
+    const { db, requests } = scripted([json({ context: "c", values })]);
+    await db.update("b", "k", () => 2);
+    assert.equal(requests[1].url.searchParams.get(name), want);
+  }
+});
+
+virtual("value survives spreading, and a write has no field exists", async () => {
+  const { db } = scripted([json(entry("k", 1))]);
+  assert.equal({ ...(await db.get("b", "k")) }.value, 1);
+  assert.equal("exists" in (await db.put("b", "k", 1)), false);
+});
+
+virtual("a key that is not UTF-8 is a string that can be passed back", async () => {
+  const { db, requests } = scripted([json({ keys: [{ base64: btoa("a\xff\xc3\xa9\xe2\x82") }] })]);
+  const { value: key } = await db.list("b~recovered").next();
+  assert.equal(key, "a\udcffé\udce2\udc82");
+  await db.get("b", key);
+  assert.equal(requests[1].url.search, "?key=a%FF%C3%A9%E2%82");
+});
+
+virtual("a session forgets the revision of an absent key", async () => {
+  for (const context of ["8", "none"]) { // before and after its tombstone is collected
+    const { db, requests } = scripted([ok, json({ code: "key_not_found", context }, 404), ok]);
+    const session = db.session();
+    await session.put("b", "k", 1);
+    await session.get("b", "k");
+    await session.put("b", "k", 1);
+    assert.equal(requests[2].headers["Rondo-Context"], "none");
+  }
+});
+
+virtual("an error names its key and its caller", async () => {
+  async function checkout() {
+    await scripted([conflict]).db.put("carts", "ann", 1, { ifAbsent: true });
+  }
+  await assert.rejects(checkout(), { message: /^put "ann" in bucket carts: /, stack: /checkout/ });
+});
+
+virtual("requests name the version, and are never cached", async () => {
+  const { version } = JSON.parse(readFileSync(new URL("../package.json", import.meta.url)));
+  const { db, requests } = scripted([ok]);
+  await db.get("b", "k");
+  assert.equal(requests[0].headers["User-Agent"], `rondo-typescript/${version}`);
+  assert.equal(requests[0].cache, "no-store");
 });

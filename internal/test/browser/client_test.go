@@ -51,8 +51,8 @@ func TestTypeScriptClient(t *testing.T) {
 			await db.transact([['exact', 'watched']], (txn) => txn.put('exact', 'watched', value + 1))
 		}`))
 	assert.Equal(t, "true", run(node, `
-		const first = await db.lock('exact', 'lock', 1, { ttlMs: 600000 })
-		const [second] = await Promise.all([db.lock('exact', 'lock', 2, { ttlMs: 600000 }), first.unlock()])
+		const first = await db.lock('exact', 'lock', { ttlMs: 600000 })
+		const [second] = await Promise.all([db.lock('exact', 'lock', { ttlMs: 600000 }), first.unlock()])
 		await second.unlock()
 		return second.token > first.token`))
 	assert.Equal(t, "PreconditionFailedError precondition_failed", run(node, `await db.put('exact', 'watched', 0, { ifAbsent: true })`))

@@ -1,0 +1,69 @@
+// Calls that concern a whole bucket, or many of its keys.
+
+import { checkBucket, prefixQuery } from "./encoding.js";
+import type { Key } from "./entry.js";
+import { aborted, errorOf, invalidArgument } from "./errors.js";
+import { type Call, noteProgress } from "./limiter.js";
+import { type BucketConfig, checkOptions, encodeTtl, type Level, SUPPORTED } from "./options.js";
+import { markUncertain, networkError } from "./request.js";
+import { type Reader, readLines } from "./stream.js";
+import type { Transport } from "./transport.js";
+
+/** All settings of a bucket, as the HTTP API reports them. */
+export interface BucketSettings {
+  n: number;
+  r: Level;
+  w: Level;
+  dw: Level;
+  sloppy: boolean;
+  resolve: "siblings" | "lww" | "merge";
+  /** A duration such as "24h". "0s" means no expiry. */
+  ttl: string;
+  consistency?: "linearizable";
+  group?: string;
+  index?: string[];
+  backup?: false;
+}
+
+/** A line of the response to a delete by prefix. */
+interface Progress {
+  deleted: number;
+  ok?: boolean;
+  error?: string;
+}
+
+export async function configureBucket(transport: Transport, call: Call, bucket: string, config: BucketConfig): Promise<BucketSettings> {
+  checkOptions(config, SUPPORTED.bucket);
+  const { ttlMs, ...settings } = config;
+  const body = JSON.stringify({ ...settings, ttl: ttlMs === undefined ? undefined : encodeTtl(ttlMs) });
+  const request = { method: "PATCH", target: `/v1/buckets/${checkBucket(bucket)}?`, readOnly: false, body };
+  return (await transport.send<BucketSettings>(request, call)).body;
+}
+
+export async function dropBucket(transport: Transport, call: Call, bucket: string): Promise<void> {
+  await transport.send({ method: "DELETE", target: `/v1/buckets/${checkBucket(bucket)}?drop=true`, readOnly: false }, call);
+}
+
+export async function deletePrefix(transport: Transport, call: Call, bucket: string, prefix: Key): Promise<number> {
+  const query = prefixQuery(prefix);
+  if (!query) throw invalidArgument("the prefix is empty: to delete all keys, use dropBucket");
+  // It needs no deadline, because the node stops when the connection is closed.
+  const request = { method: "DELETE", target: `/v1/kv/${checkBucket(bucket)}?${query}`, readOnly: false, stream: true, omitDeadline: true };
+
+  return transport.requests.run(call, async () => {
+    const { node, body } = await transport.sendRound<Reader>(request, call);
+    let progress: Progress | undefined;
+    try {
+      for await (const line of readLines(body, call.signal, () => call.until - performance.now())) {
+        progress = JSON.parse(line);
+        noteProgress(call);
+      }
+    } catch (error) {
+      throw networkError(request, node.url, error);
+    }
+    if (progress?.ok) return progress.deleted;
+    if (call.signal?.aborted) throw markUncertain(aborted(call.signal));
+    const detail = `not all keys were deleted; call deletePrefix again: ${progress?.error ?? "the response has ended early or timed out"}`;
+    throw errorOf({ status: 0, code: "incomplete", detail, outcome: "unknown" });
+  });
+}
