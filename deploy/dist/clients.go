@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"slices"
 )
 
 // buildClients writes only the client packages, which must have the given version, to outDir.
@@ -39,11 +38,11 @@ func (b *builder) writeClients() error {
 
 // writeWheel builds the Python client with setuptools.
 func (b *builder) writeWheel() error {
-	dir, err := b.stageClient("python", "pyproject.toml", "rondo")
+	dir, err := b.stageClient("python", "pyproject.toml", "rondodb")
 	if err != nil {
 		return err
 	}
-	if err := b.checkVersion(filepath.Join(dir, "pyproject.toml"), `version = %q`); err != nil {
+	if err := b.checkVersion(filepath.Join(dir, "rondodb", "_version.py"), `VERSION = %q`); err != nil {
 		return err
 	}
 	python := cmp.Or(os.Getenv("PYTHON"), "/usr/bin/python3")
@@ -89,6 +88,9 @@ func (b *builder) writeNPMTarball() error {
 	if err := b.checkVersion(filepath.Join(dir, "package.json"), `"version": %q`); err != nil {
 		return err
 	}
+	if err := b.checkVersion(filepath.Join(dir, "src", "version.ts"), `VERSION = %q`); err != nil {
+		return err
+	}
 	if err := runTool(dir, cmp.Or(os.Getenv("TSC"), "tsc"), "-p", "."); err != nil {
 		return err
 	}
@@ -106,18 +108,14 @@ func (b *builder) writeNPMTarball() error {
 // stageClient copies a client's sources, its README and the license to a temporary directory, which it
 // returns. The tools then leave nothing in the source tree, and find no output of earlier builds.
 func (b *builder) stageClient(language string, sources ...string) (string, error) {
-	files, err := readTrees(filepath.Join(b.sourceDir, "client", language), append(sources, "README.md")...)
+	files, err := readTrees(filepath.Join(b.sourceDir, "client", language), append(sources, "LICENSE", "README.md")...)
 	if err != nil {
 		return "", err
 	}
 	readme := &files[len(files)-1]
-	readme.data = []byte(linkToRepository(path.Join("client", language, readme.name), string(readme.data), nil, b.version))
-	license, err := readTrees(b.sourceDir, "LICENSE")
-	if err != nil {
-		return "", err
-	}
+	readme.data = bytes.ReplaceAll(readme.data, []byte("/tree/HEAD/"), []byte("/tree/v"+b.version+"/"))
 	dir := filepath.Join(b.tempDir, language)
-	for _, file := range slices.Concat(files, license) {
+	for _, file := range files {
 		name := filepath.Join(dir, file.name)
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 			return "", err
