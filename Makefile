@@ -198,7 +198,7 @@ clients: ## strict type checks and unit tests of the Python and TypeScript clien
 	cd client/typescript && $(TSC) --strict -p . && $(TSC) --strict -p test && node test/client.test.mjs
 
 .PHONY: conformance
-conformance: ## all clients against real nodes; needs the tools of dist and clients, python3-pip, nginx, haproxy
+conformance: ## all clients against real nodes; needs the tools of dist and clients, npm, nginx, haproxy, the Python modules in .ci/run
 	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 16 ./internal/test/conformance
 
 .PHONY: dynamodb

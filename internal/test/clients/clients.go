@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"os"
@@ -21,13 +22,22 @@ func Python() string { return cmp.Or(os.Getenv("PYTHON"), "/usr/bin/python3") }
 // Need calls effort.Missing unless the tools that Install needs are there.
 func Need(t testing.TB) {
 	t.Helper()
-	for _, program := range []string{"node", cmp.Or(os.Getenv("TSC"), "tsc")} {
+	for _, program := range []string{"node", "npm", cmp.Or(os.Getenv("TSC"), "tsc")} {
 		if _, err := exec.LookPath(program); err != nil {
-			effort.Missing(t, "Node.js and TypeScript are needed: "+err.Error())
+			effort.Missing(t, "Node.js, npm and TypeScript are needed: "+err.Error())
 		}
 	}
-	if err := run(Python(), "-c", "import build, httpx, pip, wheel"); err != nil {
-		effort.Missing(t, "python3-build, python3-httpx, python3-pip and python3-wheel are needed: "+err.Error())
+	NeedModules(t, "build", "httpx", "pip", "wheel")
+}
+
+// NeedModules calls effort.Missing unless Python finds the modules. Debian has each as python3-NAME.
+func NeedModules(t testing.TB, modules ...string) {
+	t.Helper()
+	const check = `import importlib.util, sys
+sys.exit(", ".join(name for name in sys.argv[1:] if not importlib.util.find_spec(name)) or None)`
+	output, err := exec.Command(Python(), append([]string{"-c", check}, modules...)...).CombinedOutput()
+	if err != nil {
+		effort.Missing(t, fmt.Sprintf("%s lacks modules: %s (%v)", Python(), bytes.TrimSpace(output), err))
 	}
 }
 
@@ -47,19 +57,7 @@ func Install(dir string) error {
 	if err != nil {
 		return err
 	}
-	return installTarball(base+".tgz", dir)
-}
-
-func installTarball(tarball, dir string) error {
-	if _, err := exec.LookPath("npm"); err == nil {
-		return run("npm", "install", "--offline", "--no-audit", "--no-update-notifier", "--cache", filepath.Join(dir, "npm-cache"), "--prefix", dir, tarball)
-	}
-	// Debian's npm needs hundreds of other packages. For a tarball without dependencies, it does only this.
-	target := filepath.Join(dir, "node_modules", "rondodb")
-	if err := os.MkdirAll(target, 0o755); err != nil {
-		return err
-	}
-	return run("tar", "-xzf", tarball, "-C", target, "--strip-components=1")
+	return run("npm", "install", "--offline", "--no-audit", "--no-update-notifier", "--cache", filepath.Join(dir, "npm-cache"), "--prefix", dir, base+".tgz")
 }
 
 func run(program string, args ...string) error {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -30,12 +31,16 @@ func installClients(t *testing.T) []implementation {
 	clients.Need(t)
 	dir := t.TempDir()
 	require.NoError(t, clients.Install(dir))
-	require.FileExists(t, filepath.Join(dir, "rondo/py.typed"))
+	require.FileExists(t, filepath.Join(dir, "rondodb/py.typed"))
+	licenses, err := filepath.Glob(filepath.Join(dir, "rondodb-*.dist-info/LICENSE"))
+	require.NoError(t, err)
+	newerLicenses, err := filepath.Glob(filepath.Join(dir, "rondodb-*.dist-info/licenses/LICENSE")) // since setuptools 77
+	require.NoError(t, err)
+	require.NotEmpty(t, append(licenses, newerLicenses...), "the license of the wheel")
+	require.FileExists(t, filepath.Join(dir, "node_modules/rondodb/LICENSE"))
 	require.FileExists(t, filepath.Join(dir, "node_modules/rondodb/dist/index.d.ts"))
-	for _, script := range []string{
-		"testdata/driver.py", root + "/client/python/examples/shop.py",
-		"testdata/driver.mjs", root + "/client/typescript/examples/shop.mjs",
-	} {
+	require.NoError(t, os.CopyFS(dir, os.DirFS("testdata")))
+	for _, script := range []string{root + "/client/python/examples/shop.py", root + "/client/typescript/examples/shop.mjs"} {
 		text, err := os.ReadFile(script)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(filepath.Join(dir, filepath.Base(script)), text, 0o600))
@@ -62,6 +67,14 @@ func (impl implementation) command(ctx context.Context, line ...string) *exec.Cm
 	cmd.Dir = impl.dir
 	cmd.Env = cmd.Environ()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd
+}
+
+// application returns a command that runs where the Python and TypeScript clients are installed, and
+// finds the cluster through its environment.
+func (s suite) application(ctx context.Context, line ...string) *exec.Cmd {
+	cmd := s.clients[len(s.clients)-1].command(ctx, line...)
+	cmd.Env = append(cmd.Env, "RONDO_NODE="+strings.Join(s.urls(), ","), "RONDO_CA="+s.caFile, "RONDO_PASSWORD="+s.user.Password)
 	return cmd
 }
 

@@ -27,8 +27,8 @@ import (
 const (
 	// patience limits the wait for anything that must happen eventually.
 	patience = 2 * time.Minute
-	// requestTimeout is long enough that no request to a healthy node times out on a busy machine.
-	requestTimeout = 30 * time.Second
+	// requestTimeout is long enough that no call times out, on a busy machine.
+	requestTimeout = time.Minute
 	pollTick       = 50 * time.Millisecond
 )
 
@@ -37,7 +37,8 @@ const (
 	siblings     = "siblings"
 	merged       = "merged"
 	linearizable = "linearizable"
-	sorted       = "sorted" // has key groups and an index
+	sorted       = "sorted"   // has key groups and an index
+	expiring     = "expiring" // has a TTL
 )
 
 const sortedIndex = "owner,name"
@@ -70,7 +71,7 @@ func startCluster(t *testing.T) *cluster {
 	c.admin, err = c.connect(c.urls()...)
 	require.NoError(t, err)
 	t.Cleanup(c.admin.Close)
-	c.user, err = admin.AddUser(t.Context(), c.admin, "app", api.UserChange{Grants: []string{"write *"}})
+	c.user, err = admin.AddUser(t.Context(), c.admin, "app", api.UserChange{Grants: []string{"write *", "manage *"}})
 	require.NoError(t, err)
 	c.createBuckets(t)
 	return c
@@ -90,6 +91,7 @@ func (c *cluster) createBuckets(t *testing.T) {
 		create(name, api.Bucket{Consistency: "linearizable"})
 	}
 	create(merged, api.Bucket{Resolve: "merge"})
+	create(expiring, api.Bucket{TTL: "24h"})
 	create(sorted, api.Bucket{Group: "/", Index: []string{sortedIndex}})
 
 	for _, url := range c.urls() {

@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/balancer"
+	"github.com/rondodb/rondo/internal/test/clients"
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
@@ -31,9 +33,12 @@ func TestConformance(t *testing.T) {
 	s := suite{clients: installClients(t), cluster: startCluster(t)}
 	t.Run("scenarios", s.testScenarios)
 	t.Run("planted bugs", s.testPlantedBugs)
+	t.Run("languages", s.testLanguages)
+	t.Run("burst", s.testBurst)
 	t.Run("kill", func(t *testing.T) { s.testOutage(t, (*proc.Process).Kill) })
 	t.Run("pause", func(t *testing.T) { s.testOutage(t, (*proc.Process).Pause) })
 	t.Run("shop", s.testShops)
+	t.Run("web", s.testWebApplications)
 }
 
 // testScenarios runs the scenarios that leave the nodes alone. Each group has its own driver.
@@ -44,6 +49,7 @@ func (s suite) testScenarios(t *testing.T) {
 		scenarios scenarios
 	}{
 		{"features", direct, featureScenarios},
+		{"applications", direct, applicationScenarios},
 		{"retries", direct, retryScenarios()},
 		{"leases", direct, scenarios{"renewal": (*scenario).renewedLock, "stolen lock": (*scenario).stolenLock}},
 		{"nginx", s.startBalancer(t), scenarios{"awkward keys": (*scenario).awkwardKeys, "conditions": (*scenario).conditions}},
@@ -62,6 +68,40 @@ func (s suite) testScenarios(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// testLanguages runs the tests that need the values or the runtime of one language.
+func (s suite) testLanguages(t *testing.T) {
+	clients.NeedModules(t, "hypothesis")
+	for name, line := range map[string][]string{
+		"python":     {clients.Python(), "test_python.py"},
+		"typescript": {"node", "test_typescript.mjs"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+			defer cancel()
+			mustRun(t, s.application(ctx, line...))
+		})
+	}
+}
+
+// testBurst makes far more concurrent calls than a driver has file descriptors.
+func (s suite) testBurst(t *testing.T) {
+	const calls = 10_000
+	for _, impl := range s.clients {
+		t.Run(impl.name, func(t *testing.T) {
+			t.Parallel()
+			run := s.newScenario(t, s.startDriver(t, impl))
+			run.patience = 5 * patience
+			open := run.openCommand(s.nodes[0].URL())
+			open.TimeoutMS = run.patience.Milliseconds()
+			run.do(open)
+			burst := run.command("burst", siblings, "v")
+			burst.Calls = calls
+			assert.Equal(t, calls, run.do(burst).Calls)
+		})
 	}
 }
 

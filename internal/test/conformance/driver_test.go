@@ -20,15 +20,17 @@ import (
 
 // driver is a running driver of one client.
 type driver struct {
+	name     string // of the implementation
 	process  *os.Process
 	commands *json.Encoder
 	replies  *json.Decoder
 }
 
-// startDriver runs a client's driver until the test ends.
+// startDriver runs a client's driver until the test ends, with the usual limit of 1,024 file descriptors.
 func (c *cluster) startDriver(t *testing.T, impl implementation) *driver {
-	cmd := impl.command(t.Context(), impl.driver...)
-	cmd.Env = append(cmd.Env, "RONDO_CA="+c.caFile, "NODE_EXTRA_CA_CERTS="+c.caFile)
+	limited := []string{"sh", "-c", `ulimit -n 1024 && exec "$@"`, "sh"}
+	cmd := impl.command(t.Context(), append(limited, impl.driver...)...)
+	cmd.Env = append(cmd.Env, "RONDO_CA="+c.caFile)
 	cmd.Stderr = t.Output()
 	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)
@@ -36,27 +38,28 @@ func (c *cluster) startDriver(t *testing.T, impl implementation) *driver {
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test's context has killed it
-	return &driver{process: cmd.Process, commands: json.NewEncoder(stdin), replies: json.NewDecoder(stdout)}
+	return &driver{name: impl.name, process: cmd.Process, commands: json.NewEncoder(stdin), replies: json.NewDecoder(stdout)}
 }
 
 // scenario is one run of a scenario with one client.
 type scenario struct {
 	testing.TB
 	*cluster
-	driver *driver
-	key    string // no other run uses keys or buckets whose names begin with it
+	driver   *driver
+	key      string        // no other run uses keys or buckets whose names begin with it
+	patience time.Duration // for one command
 }
 
 var scenarioCount atomic.Int64
 
 func (c *cluster) newScenario(t testing.TB, d *driver) *scenario {
-	return &scenario{TB: t, cluster: c, driver: d, key: fmt.Sprintf("s%06d", scenarioCount.Add(1))}
+	return &scenario{TB: t, cluster: c, driver: d, key: fmt.Sprintf("s%06d", scenarioCount.Add(1)), patience: patience}
 }
 
 // try sends a command, and returns the reply.
 func (s *scenario) try(c Command) Reply {
 	s.Helper()
-	watchdog := time.AfterFunc(patience, func() { _ = s.driver.process.Kill() })
+	watchdog := time.AfterFunc(s.patience, func() { _ = s.driver.process.Kill() })
 	defer watchdog.Stop()
 	require.NoError(s, s.driver.commands.Encode(c))
 	var reply Reply

@@ -280,8 +280,9 @@ func (s *scenario) awkwardValues() {
 			require.Len(s, got, 1, "%s of %.60q", call, value)
 			assert.True(s, got[0] == value, "%s of %.60q: got %.60q", call, value, got[0])
 		}
-		s.do(Command{Op: "put", Bucket: sorted, Key: put.Key, Value: put.Value})
-		check("put", s.stored(sorted, string(put.Key)))
+		s.do(Command{Op: "put", Bucket: linearizable, Key: put.Key, Value: put.Value})
+		check("put", s.stored(linearizable, string(put.Key)))
+		s.store(sorted, string(put.Key), value) // the node detects JSON and text, which it embeds in responses
 		check("get", s.do(Command{Op: "get", Bucket: sorted, Key: put.Key}).texts())
 		check("group", s.only(Command{Op: "group", Bucket: sorted, Prefix: put.Key}).texts())
 		check("watch", s.nextValuesOf(put.Key))

@@ -32,7 +32,7 @@ var plantedBugs = []struct {
 		scenario:   "disconnect, unsafe writes",
 		symptom:    "the attempts of patch",
 		golang:     edit{"client/failover.go", "r.isIdempotent() || e.Outcome == api.NotApplied", "true"},
-		python:     edit{"rondo/_failover.py", "request.idempotent or isinstance(error, NotAppliedError)", "True"},
+		python:     edit{"rondodb/_failover.py", "request.idempotent or isinstance(error, NotAppliedError)", "True"},
 		typescript: edit{"node_modules/rondodb/dist/request.js", "isIdempotent(request) || error instanceof NotAppliedError", "true"},
 	},
 	{
@@ -40,7 +40,7 @@ var plantedBugs = []struct {
 		scenario:   "several rounds",
 		symptom:    "the number of increments",
 		golang:     edit{"client/idempotency.go", "if !write.uncertain {", "if true {"},
-		python:     edit{"rondo/_idempotency.py", "if not request.uncertain:", "if True:"},
+		python:     edit{"rondodb/_idempotency.py", "if not request.uncertain:", "if True:"},
 		typescript: edit{"node_modules/rondodb/dist/idempotency.js", "if (!this.uncertain)", "if (true)"},
 	},
 	{
@@ -48,7 +48,7 @@ var plantedBugs = []struct {
 		scenario:   "unknown, then refused",
 		symptom:    "the outcome of",
 		golang:     edit{"client/idempotency.go", "e.Outcome = api.Unknown", ""},
-		python:     edit{"rondo/_failover.py", "return unknown", "return error"},
+		python:     edit{"rondodb/_failover.py", "return unknown", "return error"},
 		typescript: edit{"node_modules/rondodb/dist/request.js", "if (!superseded)", "if (false)"},
 	},
 }

@@ -29,6 +29,17 @@ type Command struct {
 	To      string   `json:"to,omitempty"`
 	Reverse bool     `json:"reverse,omitempty"`
 	Limit   int      `json:"limit,omitempty"`
+	Cursor  string   `json:"cursor,omitempty"`
+
+	Settings Settings `json:"settings,omitzero"`
+	Calls    int      `json:"calls,omitempty"`
+}
+
+// Settings have the meanings of client.BucketConfig.
+type Settings struct {
+	Resolve string   `json:"resolve,omitempty"`
+	Index   []string `json:"index,omitempty"`
+	TTLMS   int64    `json:"ttl_ms,omitempty"`
 }
 
 // Options have the meanings of client.Options.
@@ -69,6 +80,9 @@ type Reply struct {
 	Calls    int     `json:"calls"`
 	Replayed bool    `json:"replayed"`
 	Token    string  `json:"token"`
+	Cursor   string  `json:"cursor"`
+	Deleted  int     `json:"deleted"`
+	Ready    bool    `json:"ready"`
 }
 
 // Failure is an error that a client has returned.
@@ -82,4 +96,6 @@ type Failure struct {
 const (
 	CodeResultExpired api.Code = "result_expired"
 	CodeLockLost      api.Code = "lock_lost"
+	CodeLockHeld      api.Code = "lock_held"
+	CodeInexactNumber api.Code = "inexact_number"
 )

@@ -281,10 +281,11 @@ func (s *scenario) deadline() {
 	query := p.writes.requests()[0].request.URL.Query()
 	timeout, err := api.ParseDuration(query.Get("timeout"))
 	require.NoError(s, err)
-	assert.Equal(s, requestTimeout, timeout)
+	assert.LessOrEqual(s, timeout, requestTimeout)
+	assert.GreaterOrEqual(s, timeout, requestTimeout-2*time.Second-time.Since(began))
 	deadline, err := time.Parse(time.RFC3339, query.Get("deadline"))
 	require.NoError(s, err)
-	assert.WithinRange(s, deadline, began.Add(timeout+2*time.Second), time.Now().Add(timeout+5*time.Second))
+	assert.WithinRange(s, deadline, began.Add(requestTimeout), time.Now().Add(requestTimeout+5*time.Second))
 }
 
 func (s *scenario) wrongClock() {

@@ -1,10 +1,11 @@
-//go:build system
+//go:build system && unix
 
 // Command godriver is the conformance suite's driver for the Go client. See ../README.md.
 package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -15,9 +16,12 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -38,7 +42,7 @@ func main() {
 		if err := commands.Decode(&c); err != nil {
 			log.Fatal(err)
 		}
-		r, err := d.execute(context.Background(), c)
+		r, err := d.execute(c)
 		if err != nil {
 			r.Error = failureOf(err)
 		}
@@ -50,15 +54,19 @@ func main() {
 
 type driver struct {
 	client     *client.Client
+	ctx        context.Context // of all calls of the client; SIGUSR2 cancels it
+	cancel     context.CancelFunc
+	isReady    bool // the watch has said so
 	lock       *client.Lock
 	nextChange func() (*api.Object, error, bool)
 	stopWatch  func()
 }
 
-func (d *driver) execute(ctx context.Context, c command) (reply, error) {
+func (d *driver) execute(c command) (reply, error) {
 	if c.Op == "open" {
 		return reply{}, d.open(c)
 	}
+	ctx := d.ctx
 	db := d.client.With(optionsOf(c.Options))
 	key := string(c.Key)
 	bounds := client.Range{From: c.From, To: c.To, Reverse: c.Reverse, Limit: c.Limit}
@@ -73,6 +81,25 @@ func (d *driver) execute(ctx context.Context, c command) (reply, error) {
 		return replyOf(db.Delete(ctx, c.Bucket, key))
 	case "update":
 		return update(ctx, db, c)
+	case "rewrite":
+		return replyOf(db.Update(ctx, c.Bucket, key, func(versions []api.Value) ([]byte, error) { return versions[0].Data, nil }))
+	case "burst":
+		return burst(ctx, db, c)
+	case "configure_bucket":
+		ttl := time.Duration(c.Settings.TTLMS) * time.Millisecond
+		_, err := db.ConfigureBucket(ctx, c.Bucket, client.BucketConfig{Resolve: c.Settings.Resolve, Index: c.Settings.Index, TTL: ttl})
+		return reply{}, err
+	case "drop_bucket":
+		return reply{}, db.DropBucket(ctx, c.Bucket)
+	case "delete_prefix":
+		deleted, err := db.DeletePrefix(ctx, c.Bucket, string(c.Prefix))
+		return reply{Deleted: int(deleted)}, err
+	case "list_page":
+		return replyOfPage(db.ListPage(ctx, c.Bucket, string(c.Prefix), c.Limit, c.Cursor))
+	case "group_page":
+		return replyOfPage(db.GroupPage(ctx, c.Bucket, string(c.Prefix), bounds, c.Cursor))
+	case "find_page":
+		return replyOfPage(db.FindPage(ctx, c.Bucket, client.Query{By: c.By, Is: c.Is, Range: bounds}, c.Cursor))
 	case "list":
 		return list(ctx, db, c)
 	case "group":
@@ -86,21 +113,21 @@ func (d *driver) execute(ctx context.Context, c command) (reply, error) {
 	case "transact":
 		return transact(ctx, db, c)
 	case "watch":
-		d.nextChange, d.stopWatch = iter.Pull2(db.Watch(ctx, c.Bucket, string(c.Prefix)))
+		d.isReady = false
+		d.nextChange, d.stopWatch = iter.Pull2(db.WatchWithReady(ctx, c.Bucket, string(c.Prefix), func() { d.isReady = true }))
 		return reply{}, nil
 	case "next":
 		object, err, ok := d.nextChange()
 		if !ok {
 			return reply{}, errors.New("the watch has ended")
 		}
-		return replyOf(object, err)
+		r, err := replyOf(object, err)
+		r.Ready = d.isReady
+		return r, err
 	case "lock":
-		lock, err := db.Lock(ctx, c.Bucket, key, c.Value)
-		if err != nil {
-			return reply{}, err
-		}
-		d.lock = lock
-		return reply{Token: strconv.FormatUint(lock.Token, 10)}, nil
+		return d.hold(db.Lock(ctx, c.Bucket, key, c.Value))
+	case "try_lock":
+		return d.hold(db.TryLock(ctx, c.Bucket, key, c.Value))
 	case "await_lost":
 		<-d.lock.Context().Done()
 		return reply{}, nil
@@ -110,13 +137,23 @@ func (d *driver) execute(ctx context.Context, c command) (reply, error) {
 	return reply{}, fmt.Errorf("unknown op %q", c.Op)
 }
 
+func (d *driver) hold(lock *client.Lock, err error) (reply, error) {
+	if err != nil {
+		return reply{}, err
+	}
+	d.lock = lock
+	return reply{Token: strconv.FormatUint(lock.Token, 10)}, nil
+}
+
 func (d *driver) open(c command) error {
 	if d.stopWatch != nil {
 		d.stopWatch()
 	}
 	if d.client != nil {
+		d.cancel()
 		d.client.Close()
 	}
+	d.ctx, d.cancel = signal.NotifyContext(context.Background(), syscall.SIGUSR2)
 	certificate, err := os.ReadFile(os.Getenv("RONDO_CA"))
 	if err != nil {
 		return err
@@ -165,6 +202,36 @@ func update(ctx context.Context, db *client.Client, c command) (reply, error) {
 	}))
 	r.Calls = calls
 	return r, err
+}
+
+func burst(ctx context.Context, db *client.Client, c command) (reply, error) {
+	errs := make([]error, c.Calls)
+	var calls sync.WaitGroup
+	for i := range errs {
+		key := fmt.Sprintf("%s/%d", c.Key, i)
+		calls.Go(func() {
+			if i%10 == 0 {
+				_, errs[i] = db.Put(ctx, c.Bucket, key, c.Value)
+			} else {
+				_, errs[i] = db.Get(ctx, c.Bucket, key)
+			}
+		})
+	}
+	calls.Wait()
+	return reply{Calls: len(errs)}, cmp.Or(errs...)
+}
+
+func replyOfPage(page *api.Page[api.Object], err error) (reply, error) {
+	if err != nil {
+		return reply{}, err
+	}
+	r := reply{Cursor: page.Cursor}
+	for _, object := range page.Keys {
+		one := versionsOf(object.Context, object.Values)
+		one.Key = []byte(object.Key)
+		r.Objects = append(r.Objects, one)
+	}
+	return r, nil
 }
 
 func list(ctx context.Context, db *client.Client, c command) (r reply, _ error) {
@@ -276,6 +343,8 @@ func failureOf(err error) *conformance.Failure {
 		failure.Code = conformance.CodeResultExpired
 	case errors.Is(err, client.ErrLockLost):
 		failure.Code = conformance.CodeLockLost
+	case errors.Is(err, client.ErrLockHeld):
+		failure.Code = conformance.CodeLockHeld
 	case errors.As(err, &e):
 		failure.Code = e.Code
 		failure.Outcome = e.Outcome

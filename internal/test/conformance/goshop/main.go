@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -22,7 +23,7 @@ import (
 const customers = 4
 
 func main() {
-	db := must(client.New(client.Config{Nodes: strings.Split(os.Args[1], ",")}))
+	db := must(client.New(client.Config{Nodes: strings.Split(os.Args[1], ","), Timeout: time.Minute}))
 	orders := must(strconv.Atoi(os.Args[3]))
 	var group sync.WaitGroup
 	for customer := range customers {

@@ -1,16 +1,21 @@
 // The driver of the TypeScript client. ../README.md describes the protocol.
 import { isUtf8 } from "node:buffer";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { Client, RondoError } from "rondodb";
 
-let db, watch, lock;
+let db, watch, isReady, lock, cancellation;
+process.on("SIGUSR2", () => cancellation.abort());
 
 const bytes = (encoded) => Buffer.from(encoded ?? "", "base64");
 const base64 = (data) => Buffer.from(data).toString("base64");
 
 // Applications mostly use strings, so the driver does wherever it can.
 const keyOf = (encoded) => (isUtf8(bytes(encoded)) ? bytes(encoded).toString() : bytes(encoded));
+
+// A key that is not UTF-8 is returned with a surrogate for each such byte.
+const keyBytes = (key) => Buffer.concat([...key].map((c) => (/\p{Surrogate}/u.test(c) ? Buffer.of(c.charCodeAt(0) & 0xff) : Buffer.from(c))));
 
 // Drops absent fields, and converts the names of the others to camel case.
 function optionsOf(fields) {
@@ -28,12 +33,20 @@ function encode(result) {
     return { error: { code: result.code, outcome: result.outcome, message: result.message } };
   }
   return {
-    key: base64(result.key),
+    key: base64(keyBytes(result.key)),
     context: result.context,
     values: result.versions.map((version) => base64(version.data)),
     content_types: result.versions.map((version) => version.contentType),
     receipt: result.receipt,
   };
+}
+
+const encodePage = ({ entries, cursor }) => ({ objects: entries.map(encode), cursor });
+
+async function acquire(method, c) {
+  const options = { ...optionsOf(c.options), value: bytes(c.value), signal: cancellation.signal };
+  lock = await db[method](c.bucket, keyOf(c.key), options);
+  return { token: String(lock.token) };
 }
 
 async function collect(iterator, convert = encode) {
@@ -49,7 +62,9 @@ function append(entry, value) {
 const commands = {
   async open({ nodes, timeout_ms, user, password, session }) {
     await watch?.return();
-    db = new Client(nodes, { timeoutMs: timeout_ms, user, password });
+    cancellation = new AbortController();
+    const ca = nodes[0].startsWith("https:") ? readFileSync(process.env.RONDO_CA) : undefined;
+    db = new Client(nodes, { timeoutMs: timeout_ms, user, password, ca });
     if (session) db = db.session();
   },
   get: (c) => db.get(c.bucket, keyOf(c.key), optionsOf(c.options)).then(encode),
@@ -63,11 +78,25 @@ const commands = {
     };
     return db.update(c.bucket, keyOf(c.key), merge, optionsOf(c.options)).then(encode);
   },
-  list: (c) => collect(db.list(c.bucket, keyOf(c.prefix)), (key) => ({ key: base64(key) })),
+  rewrite: (c) => db.update(c.bucket, keyOf(c.key), (current) => current.value).then(encode),
+  async burst(c) {
+    const key = (i) => `${keyOf(c.key)}/${i}`;
+    const call = (_, i) => (i % 10 === 0 ? db.put(c.bucket, key(i), bytes(c.value)) : db.get(c.bucket, key(i)));
+    return { calls: (await Promise.all(Array.from({ length: c.calls }, call))).length };
+  },
+  async configure_bucket(c) {
+    await db.configureBucket(c.bucket, optionsOf(c.settings));
+  },
+  drop_bucket: (c) => db.dropBucket(c.bucket),
+  delete_prefix: async (c) => ({ deleted: await db.deletePrefix(c.bucket, keyOf(c.prefix)) }),
+  list_page: ({ bucket, prefix, limit, cursor }) => db.listPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
+  group_page: ({ bucket, prefix, limit, cursor }) => db.groupPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
+  find_page: ({ bucket, by, is, limit, cursor }) => db.findPage(bucket, by, { is, limit, cursor }).then(encodePage),
+  list: (c) => collect(db.list(c.bucket, keyOf(c.prefix)), (key) => ({ key: base64(keyBytes(key)) })),
   group: ({ bucket, prefix, from, to, reverse, limit }) =>
     collect(db.group(bucket, keyOf(prefix), { from, to, reverse, limit })),
-  find: ({ bucket, by, is = [], from, to, reverse, limit }) =>
-    collect(db.find(bucket, by, { is, from, to, reverse, limit })),
+  find: ({ bucket, by, is, from, to, reverse, limit }) =>
+    collect(db.find(bucket, by, optionsOf({ is, from, to, reverse, limit }))),
   batch: (c) => db.batch(c.bucket, c.operations.map(operationOf), optionsOf(c.options)).then(collect),
   async commit(c) {
     const { results, replayed } = await db.commit(c.operations.map(operationOf));
@@ -81,17 +110,25 @@ const commands = {
     });
   },
   watch(c) {
-    watch = db.watch(c.bucket, keyOf(c.prefix));
+    isReady = false;
+    const onReady = () => {
+      isReady = true;
+    };
+    watch = db.watch(c.bucket, keyOf(c.prefix), { onReady, signal: cancellation.signal });
   },
-  next: async () => encode((await watch.next()).value),
-  async lock(c) {
-    lock = await db.lock(c.bucket, keyOf(c.key), bytes(c.value), optionsOf(c.options));
-    return { token: String(lock.token) };
+  async next() {
+    const { done, value } = await watch.next();
+    return done ? { error: { message: "the watch has ended" } } : { ...encode(value), ready: isReady };
   },
+  lock: (c) => acquire("lock", c),
+  try_lock: (c) => acquire("tryLock", c),
   async await_lost() {
     if (!lock.signal.aborted) await once(lock.signal, "abort");
   },
-  unlock: () => lock.unlock(),
+  async unlock() {
+    const error = await lock.unlock();
+    if (error) throw error;
+  },
 };
 
 // A lock or a watch would keep the process alive.

@@ -5,14 +5,27 @@ import dataclasses
 import inspect
 import json
 import os
-import ssl
+import signal
 import sys
+import threading
 from base64 import b64decode, b64encode
-from contextlib import AsyncExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, suppress
 
-import rondo
+import anyio
+
+import rondodb
 
 IS_ASYNC = {"sync": False, "asyncio": True}[sys.argv[1]]
+BURST_THREADS = 2000  # more than there are file descriptors
+
+
+class Interrupted(BaseException):
+    """Ends a blocking call, like KeyboardInterrupt or a timeout of gevent."""
+
+
+def interrupt(*_):
+    raise Interrupted
 
 
 async def resolve(result):
@@ -30,11 +43,11 @@ def encode(data):
 
 
 def describe(result):
-    if isinstance(result, rondo.RondoError):
+    if isinstance(result, rondodb.RondoError):
         outcome = None
-        if isinstance(result, rondo.NotAppliedError):
+        if isinstance(result, rondodb.NotAppliedError):
             outcome = "not_applied"
-        if isinstance(result, rondo.OutcomeUnknownError):
+        if isinstance(result, rondodb.OutcomeUnknownError):
             outcome = "unknown"
         return {"error": {"code": result.code, "outcome": outcome, "message": str(result)}}
     return {
@@ -50,6 +63,10 @@ def describe_all(results):
     return {"objects": [describe(result) for result in results]}
 
 
+def describe_page(page):
+    return describe_all(page.entries) | {"cursor": page.cursor}
+
+
 def concatenate(current):
     return b"".join(sorted(version.data for version in current.versions))
 
@@ -58,7 +75,14 @@ def operation(fields):
     arguments = [b64decode(fields.get("key", ""))]
     if fields["action"] in ("put", "patch"):
         arguments.append(b64decode(fields.get("value", "")))
-    return getattr(rondo, fields["action"].title())(*arguments, context=fields.get("context"))
+    condition = {"context": fields["context"]} if "context" in fields else {}
+    return getattr(rondodb, fields["action"].title())(*arguments, **condition)
+
+
+def in_seconds(options):
+    if "ttl_ms" in options:
+        options["ttl"] = options.pop("ttl_ms") / 1000
+    return options
 
 
 class Driver:
@@ -68,12 +92,12 @@ class Driver:
     async def open(self, command):
         await self.opened.aclose()
         ca = os.environ.get("RONDO_CA") if command["nodes"][0].startswith("https:") else None
-        self.db = (rondo.AsyncClient if IS_ASYNC else rondo.Client)(
+        self.db = (rondodb.AsyncClient if IS_ASYNC else rondodb.Client)(
             command["nodes"],
             timeout=command.get("timeout_ms", 0) / 1000 or None,
             user=command.get("user"),
             password=command.get("password"),
-            tls=ssl.create_default_context(cafile=ca) if ca else None,
+            ca_file=ca,
         )
         self.close_later(self.db.close)
         if command.get("session"):
@@ -82,15 +106,27 @@ class Driver:
     def close_later(self, close):
         self.opened.push_async_callback(lambda: resolve(close()))
 
+    async def burst(self, bucket, prefix, value, calls):
+        def call(i):
+            key = b"%b/%d" % (prefix, i)
+            return self.db.put(bucket, key, value) if i % 10 == 0 else self.db.get(bucket, key)
+
+        if IS_ASYNC:
+            return await asyncio.gather(*map(call, range(calls)))
+        start = threading.Event()
+        with ThreadPoolExecutor(BURST_THREADS, initializer=start.wait) as threads:
+            results = threads.map(call, range(calls))
+            start.set()
+            return list(results)
+
     async def run(self, command):
         bucket = command.get("bucket", "")
         key = b64decode(command.get("key", ""))
         prefix = b64decode(command.get("prefix", ""))
         value = b64decode(command.get("value", ""))
         keys = [(bucket, b64decode(key)) for key in command.get("keys", ())]
-        options = command.get("options", {})
-        if "ttl_ms" in options:
-            options["ttl"] = options.pop("ttl_ms") / 1000
+        options = in_seconds(command.get("options", {}))
+        position = {"limit": command.get("limit"), "cursor": command.get("cursor")}
         bounds = {
             "start": command.get("from"),
             "end": command.get("to"),
@@ -118,6 +154,22 @@ class Driver:
             case "update":
                 result = await resolve(self.db.update(bucket, key, merge, **options))
                 return describe(result) | {"calls": len(calls)}
+            case "rewrite":
+                return describe(await resolve(self.db.update(bucket, key, lambda old: old.value)))
+            case "burst":
+                return {"calls": len(await self.burst(bucket, key, value, command["calls"]))}
+            case "configure_bucket":
+                await resolve(self.db.configure_bucket(bucket, **in_seconds(command["settings"])))
+            case "drop_bucket":
+                await resolve(self.db.drop_bucket(bucket))
+            case "delete_prefix":
+                return {"deleted": await resolve(self.db.delete_prefix(bucket, prefix))}
+            case "list_page" | "group_page" as op:
+                page = getattr(self.db, op)(bucket, prefix, **position)
+                return describe_page(await resolve(page))
+            case "find_page":
+                page = self.db.find_page(bucket, command["by"], *command["is"], **position)
+                return describe_page(await resolve(page))
             case "list":
                 found = await collect(self.db.list(bucket, prefix))
                 return {"objects": [{"key": encode(key)} for key in found]}
@@ -137,11 +189,15 @@ class Driver:
                 await resolve(self.db.transact(keys, append))
                 return {"calls": len(calls)}
             case "watch":
-                self.watch = self.db.watch(bucket, prefix)
+                self.is_ready = threading.Event()
+                self.watch = self.db.watch(bucket, prefix, on_ready=self.is_ready.set)
                 self.close_later(self.watch.aclose if IS_ASYNC else self.watch.close)
             case "next":
-                return describe(await anext(self.watch) if IS_ASYNC else next(self.watch))
-            case "lock":
+                change = await anext(self.watch) if IS_ASYNC else next(self.watch)
+                return describe(change) | {"ready": self.is_ready.is_set()}
+            case "lock" | "try_lock" as op:
+                if op == "try_lock":
+                    options["wait"] = 0
                 self.held = AsyncExitStack()
                 enter = self.held.enter_async_context if IS_ASYNC else self.held.enter_context
                 self.lock = await resolve(enter(self.db.lock(bucket, key, value, **options)))
@@ -155,13 +211,24 @@ class Driver:
         return {}
 
 
+async def run_until_cancelled(driver, command):
+    """In the scope, every await fails after a cancellation, which is harder than Task.cancel."""
+    with anyio.CancelScope() as scope, suppress(Interrupted):
+        if IS_ASYNC:
+            asyncio.get_running_loop().add_signal_handler(signal.SIGUSR2, scope.cancel)
+        else:
+            signal.signal(signal.SIGUSR2, interrupt)
+        return await driver.run(command)
+    return {"error": {"message": "cancelled"}}
+
+
 async def main():
     driver = Driver()
     async with driver.opened:
         while line := await asyncio.to_thread(sys.stdin.readline):
             try:
-                reply = await driver.run(json.loads(line))
-            except rondo.RondoError as error:
+                reply = await run_until_cancelled(driver, json.loads(line))
+            except rondodb.RondoError as error:
                 reply = describe(error)
             print(json.dumps(reply), flush=True)
 
