@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	libraries "github.com/rondodb/rondo/internal/test/clients"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/node"
 )
 
 // after returns the text that follows a line of a page, such as a heading.
@@ -231,9 +233,9 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 	var recipes []guideRecipe
 	for _, page := range pages {
 		// connecting.md has the setup code for the recipes, and internal/test/dynamodb runs dynamodb.md.
-		// The guide to a client has only one language.
+		// The guide to a client has only one language, and testing.md starts its own node.
 		name := filepath.Base(page)
-		if name == "connecting.md" || name == "dynamodb.md" || strings.HasSuffix(name, "-client.md") {
+		if name == "connecting.md" || name == "dynamodb.md" || name == "testing.md" || strings.HasSuffix(name, "-client.md") {
 			continue
 		}
 		text, err := os.ReadFile(page)
@@ -298,16 +300,23 @@ func TestApplicationRecipes(t *testing.T) {
 func (r reader) checkScripts(dir, setup string, recipes []guideRecipe) {
 	t := r.t
 	libraries.Need(t)
-	// Long before they are queried, so that the nodes have built the indexes.
-	r.prints("", r.bash(dir, allCode(t, guides+"python-client.md", "sh")))
-	r.prints("", r.bash(dir, allCode(t, guides+"typescript-client.md", "sh")))
 	require.NoError(t, libraries.Install(dir))
-
-	// In the README, JavaScript reads what Python has written.
-	for _, script := range []struct{ client, language, interpreter, file string }{
+	scripts := []struct{ client, language, interpreter, file string }{
 		{"python", "python", libraries.Python(), "recipe.py"},
 		{"typescript", "js", "node", "recipe.mjs"},
-	} {
+	}
+	// The guides configure their buckets once more here, so that the indexes are built long before the queries.
+	for _, script := range scripts {
+		var program string
+		for _, heading := range []string{"## Connecting", "## Configuring buckets"} {
+			program += code(after(t, guides+script.client+"-client.md", heading), script.language) + "\n"
+		}
+		r.run(dir, script.interpreter, r.save(dir, script.file, program))
+	}
+	r.checkTestingGuide(dir)
+
+	// In the README, JavaScript reads what Python has written.
+	for _, script := range scripts {
 		var programs []string
 		for _, recipe := range recipes {
 			if block := recipe.blocks[script.language]; block != "" {
@@ -326,6 +335,46 @@ func (r reader) checkScripts(dir, setup string, recipes []guideRecipe) {
 			r.prints(program, r.run(dir, script.interpreter, r.save(dir, script.file, program)))
 		}
 	}
+}
+
+// checkTestingGuide runs the tests of that page with its script. The clients are installed in dir.
+func (r reader) checkTestingGuide(dir string) {
+	const page = guides + "testing.md"
+	r.save(dir, "with-rondo.sh", allCode(r.t, page, "sh"))
+	r.save(dir, "test_stock.py", allCode(r.t, page, "python"))
+	r.save(dir, "stock.test.mjs", allCode(r.t, page, "js"))
+	withRondo := func(command string) string {
+		return r.bash(dir, fmt.Sprintf(`PATH=%q:$PATH sh with-rondo.sh %s 2>&1`, filepath.Dir(binary), command))
+	}
+	assert.Contains(r.t, withRondo(libraries.Python()+" -m unittest test_stock"), "Ran 1 test")
+	assert.Contains(r.t, withRondo("node stock.test.mjs"), "pass 1")
+}
+
+// After the installation that the guide prints, "npm ci" installs the same package, without the clone.
+func TestTypeScriptInstallation(t *testing.T) {
+	t.Parallel()
+	libraries.Need(t)
+	tsc, err := exec.LookPath(cmp.Or(os.Getenv("TSC"), "tsc"))
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, os.CopyFS(filepath.Join(dir, "rondo/client/typescript"), os.DirFS("../../../client/typescript")))
+
+	script := fmt.Sprintf(`export PATH=%q:$PATH npm_config_cache=$PWD/cache npm_config_offline=true npm_config_audit=false
+rm -rf rondo/client/typescript/dist
+mkdir app
+cd app
+echo '{}' > package.json
+%s
+rm -r ../rondo ../cache node_modules
+npm ci
+node --input-type=module -e 'import { VERSION } from "rondodb"; console.log("version", VERSION)'`,
+		filepath.Dir(tsc), code(after(t, guides+"typescript-client.md", "## Installation"), ""))
+	cmd := exec.CommandContext(t.Context(), "bash", "-euc", script)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	assert.Contains(t, string(out), "version "+node.Release)
+	assert.FileExists(t, filepath.Join(dir, "app/node_modules/rondodb/LICENSE"))
 }
 
 // save writes a program that uses this cluster's addresses, and returns its path.
