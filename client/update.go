@@ -25,7 +25,8 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 		return nil, err
 	}
 	c = c.beginCall(ctx)
-	for try := 1; ; try++ {
+	failures := 0
+	for try := 0; ; try++ {
 		object, err := c.Get(ctx, bucket, key)
 		if err == nil {
 			var value []byte
@@ -42,10 +43,11 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 		}
 		e.Outcome = api.NotApplied // a failed read has none, but to the caller, this is a write
 		isRetryable := IsTemporary(err) || e.Code == api.CodeTooManySiblings
-		if IsPreconditionFailed(err) {
-			try-- // another client made progress, so a conflict does not use up an attempt
-		} else if !isRetryable || try == maxTries {
-			return object, err
+		if !IsPreconditionFailed(err) { // after a conflict, another client has made progress
+			failures++
+			if !isRetryable || failures == maxTries {
+				return object, err
+			}
 		}
 		if !waitToRetry(ctx, c.call.deadline, try, e) {
 			return nil, err

@@ -154,9 +154,13 @@ class AsyncClient:
     async def close(self) -> None:
         """End the watches, finish releasing locks, and close the connections.
 
-        That includes those of sessions. Other calls in progress are not interrupted.
+        Other calls in progress are not interrupted. A session ends only its own watches.
         """
-        await self._cluster.pool().close()
+        pool = self._cluster.pool()
+        if self._session:
+            pool.stop_watches(self._session)
+        else:
+            await pool.close()
 
     def session(self) -> "AsyncClient":
         """Return a client that carries each key's context from call to call.
@@ -314,6 +318,7 @@ class AsyncClient:
         lifetime = {} if ttl is None else {"ttl": encode_ttl(ttl)}
         db = self._begin_call()
         tries = 0
+        conflicts = 0
         while True:
             try:
                 current = await db.get(bucket, key, r=r, sloppy=sloppy)
@@ -334,7 +339,8 @@ class AsyncClient:
                 return await db._write(bucket, key, request, context, False, UNSET, once)
             except PreconditionFailedError as conflict:
                 # Another client made progress, so a conflict does not use up a try.
-                await db._back_off_or_raise(tries, conflict)
+                await db._back_off_or_raise(conflicts, conflict)
+                conflicts += 1
             except NotAppliedError as refusal:
                 tries += 1
                 await db._retry_or_raise(tries, refusal)
@@ -590,7 +596,7 @@ class AsyncClient:
             on_ready: Is called once, when the loop has received all existing keys, if any.
         """
         query = {"prefix": key_text(prefix) or None, "r": r}
-        return Watcher(self._cluster, bucket, query).run(on_error, on_ready)
+        return Watcher(self._cluster, self._session, bucket, query).run(on_error, on_ready)
 
     @asynccontextmanager
     async def lock(

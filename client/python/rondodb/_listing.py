@@ -9,6 +9,7 @@ from typing import Any
 from ._errors import InvalidArgumentError, RondoError
 from ._failover import NETWORK_ERRORS, Cluster, Reply, network_error
 from ._model import NO_CONTEXT, Entry, Page
+from ._session import Session
 from ._wire import Document, Request, bucket_path, decode_entry, decode_key
 
 _KEYS_PER_PAGE = 1000
@@ -63,8 +64,11 @@ class _AllKeysYielded:
 class Watcher:
     """One watch, across all its streams."""
 
-    def __init__(self, cluster: Cluster, bucket: str, query: dict[str, Any]) -> None:
+    def __init__(
+        self, cluster: Cluster, session: Session | None, bucket: str, query: dict[str, Any]
+    ) -> None:
         self._cluster = cluster
+        self._session = session
         self._bucket = bucket
         self._query = query
         self._known: dict[str, int] = {}  # for each existing key, a hash of its last yielded state
@@ -78,7 +82,7 @@ class Watcher:
         """Yield the changes. The callbacks run here, where no retry loop catches their errors."""
         runtime = self._cluster.runtime
         watches = self._cluster.pool().watches
-        watches.add(self._stop)
+        watches[self._stop] = self._session
         try:
             async with aclosing(self._follow()) as items:
                 async for item in items:
@@ -92,7 +96,7 @@ class Watcher:
                         await runtime.resolve(on_ready())
                         on_ready = None
         finally:
-            watches.discard(self._stop)
+            del watches[self._stop]
 
     def _stop(self) -> None:
         """End the watch, from any thread or task."""

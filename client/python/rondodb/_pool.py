@@ -7,6 +7,7 @@ from collections.abc import Callable
 from ._limiter import Limiter
 from ._nodes import Node
 from ._runtime import Connection, Event, Runtime, Work
+from ._session import Session
 
 
 class Pool:
@@ -22,7 +23,8 @@ class Pool:
         self.leases = Limiter(runtime, max_in_flight)
         # For long polls. A waiter for a lock that gets no slot polls with ordinary requests.
         self.polls = Limiter(runtime, max_in_flight)
-        self.watches: set[Callable[[], None]] = set()  # a function that ends each
+        # For each watch, the function that ends it, and its session.
+        self.watches: dict[Callable[[], None], Session | None] = {}
         self.generation = 0  # connections of earlier generations are not reused
 
         self._runtime = runtime
@@ -72,6 +74,11 @@ class Pool:
             finish()
             raise
         return done
+
+    def stop_watches(self, session: Session) -> None:
+        for stop, owner in self.watches.copy().items():
+            if owner is session:
+                stop()
 
     async def close(self) -> None:
         """End the watches, close the connections, and wait for all cleanups."""

@@ -174,6 +174,17 @@ class CompoundCallTest(ScriptedTest):
         self.assertEqual(next(self.db.watch("b")).key, "whole")
         self.assertEqual(self.parameters("since"), ["", "t"])
 
+    def test_closing_a_session_ends_only_its_own_watches(self) -> None:
+        change = '{"key":"%s","values":[{"value":1,"content_type":"application/json"}]}\n'
+        session = self.db.session()
+        watches = [self.db.watch("b"), session.watch("b")]
+        for watch in watches:
+            self.script(httpx.Response(200, text=change % "first" + change % "second"))
+            next(watch)
+        session.close()
+        self.assertEqual(next(watches[0]).key, "second")
+        self.assertIsNone(next(watches[1], None))
+
     def test_watch_reports_temporary_errors_and_raises_others(self) -> None:
         self.script(REFUSED, problem(403, "permission_denied"))
         errors: list[rondodb.RondoError] = []

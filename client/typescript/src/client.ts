@@ -138,7 +138,8 @@ export class Client {
     checkOptions(options, SUPPORTED.update);
     const { r, sloppy } = options;
     const call = this.#newCall(options);
-    for (let failures = 0; ; ) {
+    let failures = 0;
+    for (let tries = 0; ; tries++) {
       const current = await this.#read<T>(call, bucket, key, { r, sloppy }).catch(asResult);
       const result = current instanceof RondoError ? current : await this.#replace(call, current, merge, options);
       if (!(result instanceof RondoError)) return result;
@@ -150,7 +151,7 @@ export class Client {
         const isRetryable = result.temporary || result.code === "too_many_siblings";
         if (!isRetryable || failures === MAX_TRIES) throw result;
       }
-      if (!(await waitToRetry(failures, result, call))) throw result;
+      if (!(await waitToRetry(tries, result, call))) throw result;
     }
   }
 
