@@ -43,15 +43,15 @@ class ClientTest(unittest.TestCase):
         self.db = self.enterContext(rondodb.Client(NODE, **SETTINGS))
         self.async_db = rondodb.AsyncClient(NODE, **SETTINGS)
         self.key = uuid.uuid4().hex
-        self.db.get("linearizable", self.key)  # connects
         gc.collect()
         gc.disable()  # the client must close its sockets itself
         self.addCleanup(gc.enable)
         self.sockets = open_sockets()
 
     def assert_nothing_is_left(self):
-        self.assertEqual(open_sockets(), self.sockets)
         self.assertEqual(list(self.db.list("linearizable", self.key + "/")), [])
+        self.db.close()
+        self.assertEqual(open_sockets(), self.sockets)
 
     def test_values_come_back_as_they_were_stored(self):
         accepted = []
