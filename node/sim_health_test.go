@@ -106,6 +106,23 @@ func TestLostOrLateAcksAreNoProblem(t *testing.T) {
 	}
 }
 
+func TestSlowPeersAreNoOutage(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "puts n1 k 1 v w=all"}, func(t *testing.T, a *apiTest) {
+		a.s.withClusterLocked(func() {
+			a.s.breakLinks(0, func(from, to string, r *memnet.Rule) {
+				if from != "" && from != "n1" && to == "n1" {
+					r.Delay += 1500 * time.Millisecond
+				}
+			})
+		})
+		for range 5 {
+			a.want("gets n1 k 1", "1 times v")
+			summary := a.healthSeenBy("n1")
+			require.NotEqual(t, health.Unavailable, summary.Status, summary.Message)
+		}
+	})
+}
+
 // The cluster is idle until it is asked, so no request helps to detect the fault.
 func TestDownMeansTheSameEverywhere(t *testing.T) {
 	for name, test := range map[string]struct {

@@ -3,6 +3,7 @@ package topology
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/rondodb/rondo/api"
@@ -168,7 +169,36 @@ func (m *Manager) RecoveringOwners(ctx context.Context) func(*ring.Layout, ring.
 		return func(*ring.Layout, ring.ReplicaGroup) []ring.NodeID { return nil }
 	}
 	s := &planner{view: v, recovering: m.fetchRecoveringGroups(ctx, v)}
+
+	// One silent member must not delay the report. But a quorum is only lost if a client's request would
+	// give up on its members too.
+	silent := slices.DeleteFunc(v.liveMembers(), func(id ring.NodeID) bool {
+		_, responded := s.recovering[id]
+		return responded || v.node(id).Unreachable
+	})
+	if len(silent) > 0 && s.lacksReadQuorum() {
+		maps.Copy(s.recovering, m.fetchRecoveringGroupsOf(ctx, v, silent, slowMemberTimeout))
+	}
 	return s.recoveringOwners
+}
+
+// lacksReadQuorum reports whether too few owners of some partition count for reads, with the default n.
+func (s *planner) lacksReadQuorum() bool {
+	for p := range s.layout.Partitions() {
+		group := ring.ReplicaGroup{Partition: p, N: api.DefaultReplicas}
+		owners := slices.Concat(s.layout.PrimaryOwners(p, group.N)...)
+		recovering := s.recoveringOwners(s.layout, group)
+		available := 0
+		for _, id := range owners {
+			if s.node(id).Alive && !slices.Contains(recovering, id) {
+				available++
+			}
+		}
+		if available <= len(owners)/2 {
+			return true
+		}
+	}
+	return false
 }
 
 // replicaCounts lists the replica counts that matter: the default, those with which keys may have
