@@ -338,6 +338,8 @@ func (in *instance) buildTopology() (err error) {
 		AutoReplace:  in.config.AutoReplace,
 		AutoRemove:   in.config.AutoRemove,
 		OutOfService: in.members.OutOfService,
+
+		AwaitEpochCheck: in.members.AwaitEpochCheck,
 	}))
 	return err
 }

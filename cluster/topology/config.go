@@ -103,6 +103,10 @@ type Config struct {
 	// OutOfService reports whether this node is fenced, or its ring is superseded; nil means never.
 	OutOfService func() bool
 
+	// AwaitEpochCheck waits briefly while this node asks others whether it is fenced, and reports whether
+	// it has finished; nil means that it never asks.
+	AwaitEpochCheck func(context.Context) bool
+
 	// DataLoss is the id of the event in which the store lost data or was rolled back, as detected at
 	// this start, or "". This node's acceptor may then have lost promises.
 	DataLoss string
@@ -130,6 +134,9 @@ func (c *Config) validate() error {
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
 	if c.OutOfService == nil {
 		c.OutOfService = func() bool { return false }
+	}
+	if c.AwaitEpochCheck == nil {
+		c.AwaitEpochCheck = func(context.Context) bool { return true }
 	}
 	c.AutoReplace = cmp.Or(c.AutoReplace, defaultAutoReplace)
 	c.AutoRemove = cmp.Or(c.AutoRemove, defaultAutoRemove)
