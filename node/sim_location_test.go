@@ -278,7 +278,9 @@ func TestLocationSparesRecentAndKeptBackups(t *testing.T) {
 		assert.NotContains(t, j.backupIDs(), keptAtOnce, "its date has passed")
 
 		path := "backups/" + keptLater
-		assert.Contains(t, j.call("n1", http.MethodDelete, path+"?wait=1m", "").Detail, "kept until 2001-01-01T12:00:00Z")
+		refusal := j.call("n1", http.MethodDelete, path+"?wait=1m", "")
+		assert.Contains(t, refusal.Detail, "kept until 2001-01-01T12:00:00Z")
+		assert.Equal(t, "409 conflict not_applied", refusal.summary())
 		assert.Equal(t, "invalid_argument", j.call("n1", http.MethodPatch, path, `{"keep_until":"1999-01-01"}`).Code)
 		j.ok("n1", http.MethodPatch, path, `{"keep_until":null}`)
 		j.deleteBackup(keptLater)
@@ -570,5 +572,12 @@ func TestLocationKeepsItsOrderWhenLostBackupsReturn(t *testing.T) {
 		j.putBack(files)
 		assert.Equal(t, []string{first, second, third}, j.backupIDs())
 		assert.Equal(t, want, j.restored(api.LatestBackup))
+	})
+}
+
+func TestRestoreFromAnEmptyLocationGivesAdvice(t *testing.T) {
+	withJobs(t, nil, func(t *testing.T, j *jobTest) {
+		refusal := j.call("n1", http.MethodPost, "backups/latest/restore", "{}")
+		assert.Contains(t, refusal.Detail, "there is no backup; check that this is the location")
 	})
 }

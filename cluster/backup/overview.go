@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
@@ -77,6 +78,16 @@ func (o *Overview) Damaged() (ids []string) {
 // Has reports whether there is a manifest for the backup with an ID.
 func (o *Overview) Has(id string) bool {
 	return slices.ContainsFunc(o.manifests, func(entry CatalogEntry) bool { return entry.ID() == id })
+}
+
+// KeptUntil returns the date until which the backup with an ID is kept, or the zero time.
+func (o *Overview) KeptUntil(id string) time.Time {
+	for _, entry := range o.manifests {
+		if entry.ID() == id {
+			return keptUntil(o.holds, entry.Ended)
+		}
+	}
+	return time.Time{}
 }
 
 // IsEmpty reports whether there are no manifests.

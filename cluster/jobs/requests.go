@@ -136,6 +136,10 @@ func (m *Manager) StartDeletion(ctx context.Context, caller Caller, id string, f
 	if !overview.Has(id) && !overview.HasLost(id) && !isRepeated {
 		return api.Job{}, request.Reject(api.CodeBackupNotFound, "there is no backup %.40q: use an ID from GET /v1/backups", id)
 	}
+	// The job checks this again, but the outcome of a job that has failed is unknown to the client.
+	if until := overview.KeptUntil(id); until.After(m.now()) && !isRepeated {
+		return api.Job{}, request.Reject(api.CodeConflict, "%v until %s; first release it with %s", backup.ErrKept, until.Format(time.RFC3339), transfer.APITerms.ReleaseBackup)
+	}
 	return m.start(ctx, job)
 }
 

@@ -78,7 +78,7 @@ func (e Engine) ChooseBackup(catalog backup.Catalog, lineage *api.Lineage, at ti
 	newest := catalog.LastIntact()
 	catalog = catalog.PreferOwn(lineage, at)
 	if len(catalog) == 0 {
-		return nil, notFound(errors.New("there is no backup"), "")
+		return nil, notFound(errors.New("there is no backup"), "check that this is the location to which the backups were written, and that its volume is mounted; "+e.Terms.ListBackups+" shows what it contains")
 	}
 	candidates := catalog.Until(at)
 	if len(candidates) == 0 {
