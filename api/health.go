@@ -43,6 +43,7 @@ const (
 	WarningDiskError        = "disk_error"        // a node's disk fails reads
 	WarningPeerPortBlocked  = "peer_port_blocked" // a node is alive in gossip, but accepts no connections
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user
+	WarningReadOnly         = "read_only"         // an operator has made the cluster read-only
 	WarningRingConflict     = "ring_conflict"     // see Cluster.Conflict
 	WarningSecurityMismatch = "security_mismatch" // nodes have different security settings
 	WarningUDPBlocked       = "udp_blocked"       // gossip works only over TCP

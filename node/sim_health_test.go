@@ -217,6 +217,16 @@ func TestUnreadableDisksAreAWarning(t *testing.T) {
 	})
 }
 
+func TestReadOnlyModeIsAWarning(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(_ *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":"migration"}`)
+		a.wantOnlyWarning(api.WarningReadOnly, "The cluster is read-only: migration.", []string{}...)
+
+		a.ok("n1", http.MethodDelete, "cluster/read-only", "")
+		a.wantHealthyWithoutWarnings()
+	})
+}
+
 func TestUnknownSettingsAreWarnings(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(_ *testing.T, a *apiTest) {
 		a.s.configureNode = func(c *Config) { c.UnknownVariables = []string{"RONDO_JION (did you mean RONDO_JOIN?)"} }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -82,6 +83,7 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningDiskError:        0,
 		api.WarningPeerPortBlocked:  0,
 		api.WarningProvisioning:     0,
+		api.WarningReadOnly:         0,
 		api.WarningRingConflict:     0,
 		api.WarningSecurityMismatch: 0,
 		api.WarningUDPBlocked:       0,
@@ -101,6 +103,10 @@ func (in *instance) warningsFrom(reports []health.Report) []api.Warning {
 	warnings := health.Warnings(&cluster, reports)
 	if in.Layout() == nil || in.OutOfService() {
 		return warnings // it does not know the current state of the backups
+	}
+	if reason := ring.ReadOnlyReason(in.Layout()); reason != "" {
+		message := "The cluster is read-only: " + strings.TrimSuffix(reason, ".") + ". To accept writes again, use DELETE /v1/cluster/read-only."
+		warnings = append(warnings, api.Warning{Code: api.WarningReadOnly, Nodes: []string{}, Message: message})
 	}
 	if in.pauses.IsPaused() {
 		const message = "Writes to linearizable buckets are paused for a consistent backup."

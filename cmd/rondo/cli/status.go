@@ -202,6 +202,9 @@ func (status *clusterStatus) exitError() error {
 func (status *clusterStatus) summaryText(warnings []api.Warning) string {
 	text := status.Message + "\n"
 	for _, warning := range warnings {
+		if warning.Code == api.WarningReadOnly && status.ReadOnly != "" {
+			continue // it has its own line
+		}
 		text += "Warning: " + warning.Message + "\n"
 	}
 	if status.RingMessage != "" {

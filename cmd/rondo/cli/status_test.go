@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -173,4 +174,10 @@ func TestReplicaCountIsComparedWithEachRegion(t *testing.T) {
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stderr, "region us has 1 member")
 	assert.NotContains(t, stderr, "region eu")
+}
+
+func TestStatusMentionsReadOnlyModeOnce(t *testing.T) {
+	status := &clusterStatus{ClusterHealth: api.ClusterHealth{Message: "Healthy."}, ReadOnly: "migration"}
+	warnings := []api.Warning{{Code: api.WarningReadOnly, Message: "The cluster is read-only: migration."}}
+	assert.Equal(t, "Healthy.\nThe cluster is read-only: migration.\n", status.summaryText(warnings))
 }

@@ -79,7 +79,8 @@ function backupText() {
 }
 
 function warningsCard() {
-  const warnings = state.health?.warnings ?? []
+  // Read-only mode has its own card.
+  const warnings = state.health?.warnings.filter((warning) => warning.code !== 'read_only') ?? []
   if (warnings.length === 0) return null
   return h('section', { class: 'card' },
     h('h2', { class: 'warn' }, plural(warnings.length, 'warning')),
