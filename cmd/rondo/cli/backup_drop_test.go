@@ -75,12 +75,12 @@ func TestRestoreOfBucketThatAWriteHasRecreated(t *testing.T) {
 	run(shell.ExitOK, "", "buckets", "set", "stock", "--consistency", "linearizable")
 	put("stock", "tea", "1", client.Options{})
 	run(shell.ExitOK, "backed up 1 key", "backup", place)
-	require.NoError(t, admin.DropBucket(t.Context(), c, "stock"))
+	require.NoError(t, c.DropBucket(t.Context(), "stock"))
 	put("stock", "milk", "2", client.Options{})
 
 	run(shell.ExitFailure, "drop it, and restore again", "restore", place)
 
-	require.NoError(t, admin.DropBucket(t.Context(), c, "stock"))
+	require.NoError(t, c.DropBucket(t.Context(), "stock"))
 	run(shell.ExitOK, "restored 1 key", "restore", place)
 	want("stock", "tea", "1")
 }
