@@ -10,7 +10,7 @@ from unittest import mock
 import httpx
 
 import rondodb
-from rondodb._runtime import BlockingRuntime, Connection
+from rondodb._runtime import BlockingRuntime, Connection, Event, _BlockingEvent
 
 # What a node does with a request. A float is a success after that many seconds.
 Step = httpx.Response | Exception | float
@@ -18,6 +18,7 @@ Step = httpx.Response | Exception | float
 REFUSED = httpx.ConnectError("connection refused")
 BROKEN = httpx.ReadError("connection reset")
 SILENT = float("inf")
+PATIENCE = 120  # real seconds for what must happen eventually
 
 
 def ok(**fields: object) -> httpx.Response:
@@ -27,6 +28,14 @@ def ok(**fields: object) -> httpx.Response:
 def problem(status: int, code: str, detail: str = "", **headers: str) -> httpx.Response:
     document = {"code": code, "outcome": "not_applied", "detail": detail}
     return httpx.Response(status, json=document, headers=headers)
+
+
+class _VirtualEvent(_BlockingEvent):
+    """Real time does not end a wait, so a stalled test does not see a lock being renewed."""
+
+    async def wait(self, timeout: float | None) -> bool:
+        is_due = timeout is not None and timeout <= 0
+        return await super().wait(0 if is_due else PATIENCE)
 
 
 class FakeRuntime(BlockingRuntime):
@@ -40,6 +49,9 @@ class FakeRuntime(BlockingRuntime):
     def connection(self, tls: ssl.SSLContext, clean_up: object) -> Connection:
         self.connections += 1
         return self
+
+    def event(self) -> Event:
+        return _VirtualEvent()
 
     async def sleep(self, seconds: float) -> None:
         self.now += seconds
@@ -87,6 +99,9 @@ class ScriptedTest(unittest.TestCase):
 
     def hosts(self) -> str:
         return "".join(request.url.host for request in self.fake.requests)
+
+    def methods(self) -> list[str]:
+        return [request.method for request in self.fake.requests]
 
     def headers(self, name: str) -> list[str]:
         return [request.headers.get(name, "") for request in self.fake.requests]
