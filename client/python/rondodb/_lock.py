@@ -99,9 +99,13 @@ class AsyncLock:
     async def _acquire(self, wait: float) -> None:
         try:
             await self._wait_and_create(wait)
+            self._streak_began = self._streak_began or time.monotonic()
+            # Starting a thread waits for it, so even this can be interrupted.
+            self._cluster.runtime.spawn(self._keep_renewing, self._stopped.set)
         except BaseException as error:
             if self._revision or (self._latest and self._latest.uncertain):
                 # The key may be ours, and would block everyone for a whole lease.
+                self._stop.set()
                 self._stopped.set()
                 deleted = self._pool.clean_up(self._delete_key)
                 if not isinstance(error, Exception):  # the process may be about to exit
@@ -109,8 +113,6 @@ class AsyncLock:
             else:
                 self._senders.give_back(self._sender)
             raise
-        self._streak_began = self._streak_began or time.monotonic()
-        self._cluster.runtime.spawn(self._keep_renewing, self._stopped.set)
 
     async def _wait_and_create(self, wait: float) -> None:
         began = time.monotonic()
