@@ -9,6 +9,7 @@ import inspect
 import math
 import socket
 import ssl
+import sys
 import threading
 import time
 import weakref
@@ -167,6 +168,10 @@ class BlockingRuntime:
             finally:
                 on_done()
 
+        if sys.is_finalizing():
+            # A generator may still hold a lock. No thread can run any more, and start would hang.
+            on_done()
+            return
         threading.Thread(target=run, name="rondodb", daemon=True).start()
 
     def at_shutdown(self, method: Work) -> object:

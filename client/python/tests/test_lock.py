@@ -22,3 +22,9 @@ class BackgroundTest(ScriptedTest):
         with mock.patch.object(self.fake, "spawn", spawn_and_interrupt):
             self.assertRaises(KeyboardInterrupt, self.enterContext, self.db.lock("b", "k"))
         self.assertEqual(self.methods(), ["PUT", "DELETE"])
+
+    def test_release_does_not_wait_for_threads_when_the_interpreter_exits(self) -> None:
+        self.script(ok())
+        with self.db.lock("b", "k"):
+            self.enterContext(mock.patch("sys.is_finalizing", lambda: True))
+        self.assertEqual(self.methods(), ["PUT"])
