@@ -81,6 +81,7 @@ class AsyncLock:
         self._loss: RondoError | None = None  # the error that shows that the lock was lost
 
         self._is_released = False
+        self._is_release_waiting = False  # for the end of the renewals
         self._stop = self._cluster.runtime.event()
         self._stopped = self._cluster.runtime.event()  # the renewals have ended
 
@@ -218,12 +219,14 @@ class AsyncLock:
         """Return an event for the end of the release, or None if the lock is not ours any more."""
         was_lost = self.lost
         self._is_released = True
+        self._is_release_waiting = True
         if self._pid == os.getpid():  # a forked process has neither the lock nor its thread
             self._stop.set()
         return None if was_lost else self._pool.clean_up(self._delete_key)
 
     async def _delete_key(self) -> None:
         await self._stopped.wait(None)
+        self._is_release_waiting = False
         began = time.monotonic()
         limit = min(self._ttl / 3, self._cluster.time_limit)
         try:
@@ -246,22 +249,24 @@ class AsyncLock:
         self._streaks[self._name] = Streak(self._streak_began or now, now + gap)
 
     async def _write_if_unchanged(self, request: Request, deadline: float) -> None:
-        with await self._pool.leases.acquire(Call(deadline)):
-            if self._latest and self._latest.uncertain:
-                # Its replay reveals the revision, and keeps a delayed attempt from being applied.
-                await self._write_until_answered(self._latest, deadline)
-            headers = request.headers | {"If-Match": f'"{self._revision}"'}
-            conditional = replace(request, headers=headers, requires_revision=(0,))
-            await self._write_until_answered(conditional, deadline)
+        if self._latest and self._latest.uncertain:
+            # Its replay reveals the revision, and keeps a delayed attempt from being applied.
+            await self._write_until_answered(self._latest, deadline)
+        headers = request.headers | {"If-Match": f'"{self._revision}"'}
+        conditional = replace(request, headers=headers, requires_revision=(0,))
+        await self._write_until_answered(conditional, deadline)
 
     async def _write_until_answered(self, request: Request, deadline: float) -> None:
         tries = 0
         while True:
             tries += 1
             try:
-                return await self._write(request, deadline)
+                with await self._pool.leases.acquire(Call(deadline)):
+                    return await self._write(request, deadline)
             except RondoError as error:
                 if not error.temporary or not await self._cluster.back_off(tries, error, deadline):
+                    raise
+                if self._is_release_waiting:  # a renewal would go on for much of the lease
                     raise
 
     async def _write(self, request: Request, deadline: float) -> None:

@@ -1,11 +1,15 @@
 """What happens between a lock's holder and its background work."""
 
+import threading
 from collections.abc import Callable
 from unittest import mock
 
+import rondodb
 from rondodb._runtime import Work
 
-from .fake import ScriptedTest, ok
+from .fake import PATIENCE, REFUSED, ScriptedTest, ok
+
+LEASE = 3600
 
 
 class BackgroundTest(ScriptedTest):
@@ -28,3 +32,30 @@ class BackgroundTest(ScriptedTest):
         with self.db.lock("b", "k"):
             self.enterContext(mock.patch("sys.is_finalizing", lambda: True))
         self.assertEqual(self.methods(), ["PUT"])
+
+    def hold_back_renewals(self) -> Callable[[], None]:
+        """Return a function that starts the renewals of the next lock, when the first is due."""
+        spawn = self.fake.spawn
+        held_back = self.enterContext(mock.patch.object(self.fake, "spawn"))
+
+        def start() -> None:
+            self.fake.now += LEASE / 3
+            held_back.side_effect = spawn
+            spawn(*held_back.call_args.args)
+
+        return start
+
+    def test_release_ends_the_retries_of_a_renewal(self) -> None:
+        is_retrying = threading.Event()
+
+        async def sleep_until_release(seconds: float) -> None:
+            is_retrying.set()
+            await lock._lock._stop.wait(None)
+
+        self.script(ok(), REFUSED, ok())
+        self.enterContext(mock.patch.object(self.fake, "sleep", sleep_until_release))
+        start_renewals = self.hold_back_renewals()
+        with rondodb.Client("a").lock("b", "k", ttl=LEASE) as lock:
+            start_renewals()
+            is_retrying.wait(PATIENCE)
+        self.assertEqual(self.methods(), ["PUT", "PUT", "DELETE"])
