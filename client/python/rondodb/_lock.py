@@ -198,6 +198,8 @@ class AsyncLock:
     async def _keep_renewing(self) -> None:
         try:
             while not await self._stop.wait(self._renew_at - time.monotonic()):
+                if self._pid != os.getpid():
+                    return  # unlike a thread, a greenlet is copied by a fork
                 await self._write_if_unchanged(self._put, self._safe_until)
         except RondoError as error:
             self._loss = error

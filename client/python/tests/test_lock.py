@@ -5,7 +5,7 @@ from collections.abc import Callable
 from unittest import mock
 
 import rondodb
-from rondodb._runtime import Work
+from rondodb._runtime import Work, run_blocking
 
 from .fake import PATIENCE, REFUSED, ScriptedTest, ok
 
@@ -59,3 +59,12 @@ class BackgroundTest(ScriptedTest):
             start_renewals()
             is_retrying.wait(PATIENCE)
         self.assertEqual(self.methods(), ["PUT", "PUT", "DELETE"])
+
+    def test_forked_copy_of_the_renewals_sends_nothing(self) -> None:
+        self.script(ok())
+        start_renewals = self.hold_back_renewals()
+        with self.assertRaises(rondodb.LockLostError), self.db.lock("b", "k", ttl=LEASE) as lock:
+            self.enterContext(mock.patch("os.getpid", lambda: -1))
+            start_renewals()
+            run_blocking(lock._lock._stopped.wait(None))
+        self.assertEqual(self.methods(), ["PUT"])
