@@ -5,6 +5,7 @@ import inspect
 import math
 import os
 import ssl
+import sys
 from collections.abc import (
     AsyncGenerator,
     Awaitable,
@@ -29,6 +30,20 @@ T = TypeVar("T")
 
 class _Core(AsyncClient):
     _runtime: Runtime = BlockingRuntime()
+
+
+@contextmanager
+def _hidden_from_event_loop() -> Iterator[None]:
+    """Keep a running event loop from adopting async generators, which it would close at its end."""
+    hooks = sys.get_asyncgen_hooks()
+    if hooks.firstiter is None:
+        yield  # under gevent, restoring nothing could undo the hooks of another greenlet
+        return
+    try:
+        sys.set_asyncgen_hooks(None, None)
+        yield
+    finally:
+        sys.set_asyncgen_hooks(*hooks)
 
 
 def _describe_like(wrapper: Any, method: Callable[..., object]) -> None:
@@ -60,7 +75,9 @@ def _iterate(
         items = method(self._core, *args, **kwargs)
         try:
             while True:
-                yield run_blocking(anext(items))
+                with _hidden_from_event_loop():
+                    item = run_blocking(anext(items))
+                yield item
         except StopAsyncIteration:
             return
         finally:
@@ -163,7 +180,8 @@ class Client:
     ) -> Iterator[Lock]:
         """Hold a lock in a with block, and renew it in a thread. See AsyncClient.lock."""
         manager = self._core.lock(bucket, key, value, ttl=ttl, wait=wait)
-        lock = run_blocking(manager.__aenter__())
+        with _hidden_from_event_loop():
+            lock = run_blocking(manager.__aenter__())
         with ExitStack() as stack:
             stack.push(lambda *exception: run_blocking(manager.__aexit__(*exception)))
             yield Lock(lock)

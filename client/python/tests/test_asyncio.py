@@ -1,8 +1,22 @@
 import asyncio
 import unittest
+from collections.abc import Iterator
 from contextlib import closing, suppress
 
 import rondodb
+
+from .fake import ScriptedTest, ok
+
+
+class BlockingClientTest(ScriptedTest):
+    def test_listing_outlives_the_event_loop_in_which_it_began(self) -> None:
+        async def begin() -> Iterator[str]:
+            keys = self.db.list("b")
+            next(keys)
+            return keys
+
+        self.script(ok(keys=["x", "y"]))
+        self.assertEqual(list(asyncio.run(begin())), ["y"])
 
 
 class TransactionTest(unittest.IsolatedAsyncioTestCase):
