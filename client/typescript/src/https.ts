@@ -65,8 +65,9 @@ function send(request: ClientRequest, { body, signal }: RequestInit): Promise<In
       if (!isConnected) request.destroy(new Error("timed out"));
     });
     request.on("error", (error) => {
-      // That is how fetch shows that nothing was sent.
-      const cause = isConnected ? error : Object.assign(error, { syscall: "connect" });
+      // The system call is how fetch shows that nothing was sent. A later error must lose its code, which
+      // can be the same as that of a failed handshake.
+      const cause = isConnected ? new Error(error.message, { cause: error }) : Object.assign(error, { syscall: "connect" });
       reject(new TypeError("fetch failed", { cause }));
     });
     request.on("response", resolve);

@@ -1,14 +1,18 @@
 // Tests of what is particular to JavaScript, against the suite's cluster.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import { connect, createServer } from "node:net";
 import test from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { inspect } from "node:util";
 import { Client, InvalidArgumentError } from "rondodb";
 
 const [node] = process.env.RONDO_NODE.split(","); // with one address, no request is hedged on a busy machine
 const password = process.env.RONDO_PASSWORD;
-const db = new Client(node, { ca: readFileSync(process.env.RONDO_CA), password, timeoutMs: 60_000 });
+const config = { ca: readFileSync(process.env.RONDO_CA), password, timeoutMs: 60_000 };
+const db = new Client(node, config);
 
 const below = (limit) => Math.floor(Math.random() * limit);
 const pick = (choices) => choices[below(choices.length)];
@@ -59,4 +63,26 @@ test("long text stays text", async () => {
 test("only the client with the setting ca trusts the cluster", async () => {
   await db.get("siblings", "k");
   await assert.rejects(new Client(node, { password }).get("siblings", "k"), { code: "unreachable", temporary: false });
+});
+
+test("a TLS error after the handshake leaves the outcome unknown", async (t) => {
+  const { hostname, port } = new URL(node);
+  let isBroken = false;
+  const proxy = createServer((client) => {
+    const server = connect(port, hostname);
+    for (const socket of [client, server]) {
+      socket.on("error", () => {}); // either side may reset its connection
+      t.after(() => socket.destroy());
+    }
+    client.pipe(server);
+    server.on("data", (data) => client.write(isBroken ? "HTTP/1.1 502 Bad Gateway\r\n\r\n" : data));
+  });
+  await once(proxy.listen(0, hostname), "listening");
+  t.after(() => proxy.close());
+
+  const proxied = new Client(`${hostname}:${proxy.address().port}`, config);
+  await proxied.get("siblings", "k");
+  await setImmediate(); // frees the connection for the put
+  isBroken = true;
+  await assert.rejects(proxied.put("siblings", randomUUID(), 1), { code: "no_answer", outcome: "unknown" });
 });
