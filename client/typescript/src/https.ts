@@ -44,7 +44,8 @@ export function fetchTrusting(ca: string | Uint8Array): NonNullable<Config["fetc
   return async (url, init) => {
     const name = "node:https"; // bundlers for browsers must not resolve it
     const https: Https = await import(/* webpackIgnore: true */ /* @vite-ignore */ name);
-    agent ??= new https.Agent({ ca: pem, keepAlive: true, timeout: SOCKET_TIMEOUT_MS });
+    // By default, NODE_TLS_REJECT_UNAUTHORIZED=0 would make it accept any certificate.
+    agent ??= new https.Agent({ ca: pem, rejectUnauthorized: true, keepAlive: true, timeout: SOCKET_TIMEOUT_MS });
     if (init.signal?.aborted) throw init.signal.reason;
     const request = https.request(url, { agent, method: init.method, headers: init.headers });
     return toResponse(await send(request, init));

@@ -6,6 +6,7 @@ import { readFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import test from "node:test";
 import { setImmediate } from "node:timers/promises";
+import { rootCertificates } from "node:tls";
 import { inspect } from "node:util";
 import { Client, InvalidArgumentError } from "rondodb";
 
@@ -85,4 +86,11 @@ test("a TLS error after the handshake leaves the outcome unknown", async (t) => 
   await setImmediate(); // frees the connection for the put
   isBroken = true;
   await assert.rejects(proxied.put("siblings", randomUUID(), 1), { code: "no_answer", outcome: "unknown" });
+});
+
+test("the environment cannot turn off the check against ca", async (t) => {
+  process.env.NODE_TLS_REJECT_UNAUTHORIZED = "0";
+  t.after(() => delete process.env.NODE_TLS_REJECT_UNAUTHORIZED);
+  const other = new Client(node, { ...config, ca: rootCertificates[0] });
+  await assert.rejects(other.get("siblings", "k"), { code: "unreachable" });
 });
