@@ -16,6 +16,8 @@ export const USUAL_NODE_TIMEOUT_MS = 5000;
 const MAX_NODE_TIMEOUT_MS = 60_000;
 /** Is set aside for a node's answer after its own timeout. */
 const MAX_ANSWER_TIME_MS = 2000;
+/** Keeps the deadline of a write a valid date. */
+const MAX_TIME_LIMIT_MS = 365 * 24 * 3_600_000;
 const DEFAULT_MAX_IN_FLIGHT = 64;
 /** Exceeds the error of Node.clockOffset, so that no node ends a write for which its caller still waits. */
 const DEADLINE_MARGIN_MS = 2000;
@@ -59,7 +61,7 @@ export class Transport {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, maxInFlight = DEFAULT_MAX_IN_FLIGHT, ca } = config;
     if (!(Number.isFinite(timeoutMs) && timeoutMs >= 1)) throw invalidArgument(`timeoutMs is ${timeoutMs}: use a finite number, at least 1`);
     if (!(Number.isInteger(maxInFlight) && maxInFlight >= 1)) throw invalidArgument(`maxInFlight is ${maxInFlight}: use a positive integer`);
-    this.timeLimitMs = timeoutMs;
+    this.timeLimitMs = Math.min(timeoutMs, MAX_TIME_LIMIT_MS);
     this.#hasDefaultLimit = config.timeoutMs === undefined;
     this.requests = new Limiter(maxInFlight);
     this.leases = new Limiter(maxInFlight);

@@ -354,6 +354,12 @@ virtual("timeoutMs covers a call with all its retries", async () => {
   }
 });
 
+virtual("the largest timeoutMs gives a deadline that nodes can parse", async () => {
+  const { db, requests } = scripted([ok], "a", { timeoutMs: Number.MAX_SAFE_INTEGER });
+  await db.put("b", "k", 1);
+  assert.match(requests[0].url.searchParams.get("deadline"), /^\d{4}-/);
+});
+
 const slow = () => sleep(1000).then(ok);
 const burst = (db, options) => Promise.allSettled(Array.from({ length: 40 }, () => db.put("b", "k", 1, options)));
 
