@@ -8,6 +8,7 @@ import { type BucketConfig, checkOptions, encodeTtl, type Level, SUPPORTED } fro
 import { markUncertain, networkError } from "./request.js";
 import { type Reader, readLines } from "./stream.js";
 import type { Transport } from "./transport.js";
+import { encodeValue } from "./values.js";
 
 /** All settings of a bucket, as the HTTP API reports them. */
 export interface BucketSettings {
@@ -35,7 +36,9 @@ interface Progress {
 export async function configureBucket(transport: Transport, call: Call, bucket: string, config: BucketConfig): Promise<BucketSettings> {
   checkOptions(config, SUPPORTED.bucket);
   const { ttlMs, ...settings } = config;
-  const body = JSON.stringify({ ...settings, ttl: ttlMs === undefined ? undefined : encodeTtl(ttlMs) });
+  const fields = Object.entries({ ...settings, ttl: ttlMs === undefined ? undefined : encodeTtl(ttlMs) });
+  // JSON.stringify would turn NaN into null, which resets a setting.
+  const { body } = encodeValue(Object.fromEntries(fields.filter(([, value]) => value !== undefined)));
   const request = { method: "PATCH", target: `/v1/buckets/${checkBucket(bucket)}?`, readOnly: false, body };
   return (await transport.send<BucketSettings>(request, call)).body;
 }

@@ -180,9 +180,13 @@ export const SUPPORTED = {
 /** Refuses what would otherwise be ignored: a typo or an unset variable must not remove a condition. */
 export function checkOptions(options: object, supported: readonly string[]): void {
   if (typeof options !== "object" || options === null) throw invalidArgument(`the options must be an object with any of ${supported.join(", ")}`);
+  if (isSignal(options)) throw invalidArgument("pass the signal as an option, as in { signal }");
   for (const [name, value] of Object.entries(options)) {
     if (!supported.includes(name)) {
       throw invalidArgument(`"${name}" is not supported here: use ${supported.join(", ")}`);
+    }
+    if (name === "signal" && value && !isSignal(value)) {
+      throw invalidArgument('"signal" must be an AbortSignal, such as the field signal of an AbortController');
     }
     const isContext = name === "context" || name === "ifMatch";
     const isHeader = isContext || (name === "contentType" && value !== undefined);
@@ -190,6 +194,11 @@ export function checkOptions(options: object, supported: readonly string[]): voi
       throw invalidArgument(`"${name}" must be a non-empty ASCII string: give it a value, or leave it out`);
     }
   }
+}
+
+/** Unlike instanceof, it accepts the signals of other realms and of polyfills. */
+function isSignal(value: object): boolean {
+  return typeof (value as Partial<AbortSignal>).addEventListener === "function";
 }
 
 /** Returns the query parameters for the options that have one, each preceded by "&". */

@@ -179,7 +179,10 @@ virtual("arguments that would silently change their meaning are refused", async 
     () => db.put("b", "k", "1", { contentType: "text/plain;charset=UTF-8" }),
     () => db.get("b", "\udcc3\udca9"), // another spelling of "é"
     () => db.lock("b", "k", "me"),
+    () => db.get("b", "k", AbortSignal.abort()),
+    () => db.get("b", "k", { signal: new AbortController() }),
     () => db.deletePrefix("b", ""),
+    () => db.configureBucket("b", { w: NaN }),
     () => db.configureBucket("b", { ttl: "1h" }),
     () => db.find("b", "email", { is: [] }).next(),
     () => db.list("b", undefined).next(),
