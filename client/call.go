@@ -20,6 +20,16 @@ func (c *Client) newCall(ctx context.Context) call {
 	return call{deadline: time.Now().Add(c.timeLimit()), hasDefaultLimit: c.timeout == 0}
 }
 
+// maxWait returns how long the call may wait for a slot, so that its request still has time to succeed.
+// Otherwise, under overload, each slot would go to a call that is about to give up.
+func (c *call) maxWait(ctx context.Context) time.Duration {
+	left := time.Until(c.deadline)
+	if deadline, ok := ctx.Deadline(); ok {
+		left = min(left, time.Until(deadline))
+	}
+	return left - min(left/4, responseGrace)
+}
+
 // beginCall returns a client whose requests all belong to one new call.
 func (c *Client) beginCall(ctx context.Context) *Client {
 	other := *c

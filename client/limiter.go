@@ -49,8 +49,8 @@ func (l *limiter) tryAcquire() bool {
 	return true
 }
 
-// acquire waits for a slot until ctx ends or the call's deadline passes. If it returns nil, the caller
-// must call release.
+// acquire waits for a slot until ctx ends or the call has too little time left. If it returns nil, the
+// caller must call release.
 func (l *limiter) acquire(ctx context.Context, call *call) error {
 	if time.Until(call.deadline) <= 0 {
 		return notSentError(context.DeadlineExceeded)
@@ -65,6 +65,11 @@ func (l *limiter) acquire(ctx context.Context, call *call) error {
 }
 
 func (l *limiter) wait(ctx context.Context, call *call) error {
+	if !call.hasDefaultLimit {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, call.maxWait(ctx))
+		defer cancel()
+	}
 	granted, leave := l.enqueue(call)
 	for {
 		select {

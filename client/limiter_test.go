@@ -52,7 +52,7 @@ func TestTimeoutIncludesTheQueue(t *testing.T) {
 		c.timeout = time.Second
 		began := time.Now()
 		burst(t.Context(), c, 40)
-		assert.Equal(t, c.timeout+responseGrace, time.Since(began))
+		assert.LessOrEqual(t, time.Since(began), c.timeout+responseGrace)
 	})
 }
 
@@ -149,6 +149,47 @@ func TestTimeoutCoversAllRetries(t *testing.T) {
 				began := time.Now()
 				assert.Equal(t, test.outcome, outcomeOf(test.call(t.Context(), c)))
 				assert.LessOrEqual(t, time.Since(began), c.timeout+responseGrace)
+			})
+		})
+	}
+}
+
+// A call that gets its slot just before its deadline would waste it, and so would each call after it.
+func TestImpatientCallersDoNotCollapseThroughput(t *testing.T) {
+	const callers, latency, patience, duration = 100, 100 * time.Millisecond, time.Second, 10 * time.Second
+	for name, call := range map[string]func(context.Context, *Client) error{
+		"context": func(ctx context.Context, c *Client) error {
+			ctx, cancel := context.WithTimeout(ctx, patience)
+			defer cancel()
+			return put(ctx, c)
+		},
+		"timeout": func(ctx context.Context, c *Client) error {
+			impatient := *c
+			impatient.timeout = patience
+			return put(ctx, &impatient)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := withOneSlot(t, after(latency, respond(200, `{}`)))
+				end := time.Now().Add(duration)
+				var succeeded, unknown atomic.Int64
+				var running sync.WaitGroup
+				for range callers {
+					running.Go(func() {
+						for time.Now().Before(end) {
+							if err := call(t.Context(), c); err == nil {
+								succeeded.Add(1)
+							} else if outcomeOf(err) == api.Unknown {
+								unknown.Add(1)
+							}
+						}
+					})
+					time.Sleep(31 * time.Millisecond)
+				}
+				running.Wait()
+				assert.GreaterOrEqual(t, succeeded.Load(), int64(duration/latency))
+				assert.Zero(t, unknown.Load())
 			})
 		})
 	}
