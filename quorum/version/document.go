@@ -106,7 +106,10 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 	}
 	doc.Seen = old.Clock.With(change.Dot)
 
-	expiry = w.documentExpiry(now, expiry, before.Exists(), doc.Exists())
+	hasUnseen := slices.ContainsFunc(old.Siblings, func(s vclock.Sibling) bool { return !replaced.Clock.Contains(s.Dot) })
+	if !before.Exists() || !doc.Exists() || !w.keepsExpiry(expiry, hasUnseen) {
+		expiry = w.newDocumentExpiry(now, doc.Exists())
+	}
 	if expiry > request.MaxTimestamp {
 		return vclock.Object{}, request.Reject(api.CodeInvalidArgument, "the value would expire after the year 2250")
 	}
@@ -196,14 +199,23 @@ func (w *Write) changeDocument(doc *document.Document, change document.Version, 
 	return doc.Put(change, w.Value.Bytes, replaced)
 }
 
-// documentExpiry returns the expiry of a document after this write, or 0 if it does not expire.
-func (w *Write) documentExpiry(now time.Time, oldExpiry uint64, existed, exists bool) uint64 {
-	keepsExpiry := w.Value.Delete || w.Value.Patch && w.Value.TTL == 0
+// keepsExpiry reports whether the write leaves the expiry of an existing document as it is. hasUnseen says
+// that the document has versions which the write's context does not cover.
+func (w *Write) keepsExpiry(current uint64, hasUnseen bool) bool {
+	if w.Value.Expiry != 0 && w.Value.Restore == nil {
+		// An absolute time is usually one that the writer has read, and it may have passed since. As in
+		// a join, the later one wins, or the fields of the unseen writes would expire with it.
+		isLater := current == 0 || current > w.Value.Expiry
+		return hasUnseen && isLater
+	}
+	return w.Value.Delete || w.Value.Patch && w.Value.TTL == 0
+}
+
+// newDocumentExpiry returns the expiry that the write gives a document, or 0 if it does not expire.
+func (w *Write) newDocumentExpiry(now time.Time, exists bool) uint64 {
 	switch {
 	case !exists:
 		return vclock.ExpiryDeleted
-	case existed && keepsExpiry:
-		return oldExpiry
 	case w.TTL > 0:
 		return w.expiryFrom(now)
 	}
