@@ -39,6 +39,8 @@ type modelWrite struct {
 	value  modelValue
 	// ttl is the ttl query parameter, or "" to omit it.
 	ttl string
+	// expires is the expires query parameter of a PUT, or zero to omit it.
+	expires time.Time
 	// context is the read that the write builds on: nil = a blind write, 0 = "none". In a
 	// linearizable bucket it is the condition.
 	context *step
@@ -208,6 +210,11 @@ func (k *modelKey) writeDocument(w modelWrite, at step, expires time.Time) int {
 		return http.StatusBadRequest
 	}
 	keepsExpiry := w.method == http.MethodDelete || w.method == http.MethodPatch && w.ttl == ""
+	if !w.expires.IsZero() && k.document != nil {
+		current := k.versions[0]
+		isUnseen := w.context != nil && current.written > *w.context
+		keepsExpiry = isUnseen && (current.expires.IsZero() || current.expires.After(w.expires))
+	}
 	if keepsExpiry && k.document != nil {
 		expires = k.versions[0].expires
 	}

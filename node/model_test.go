@@ -213,7 +213,31 @@ func (r *modelRun) run() {
 	r.checkTransfers()
 	r.checkRestoresUnderTraffic()
 	r.checkDrop(watched)
+	buckets := r.buckets // checkTransactions replaces them
 	r.checkTransactions()
+	for _, bucket := range buckets {
+		r.checkAbsoluteExpiry(bucket)
+	}
+}
+
+// checkAbsoluteExpiry mixes PUTs that have the parameter expires with other writes of one key. The times
+// are in the past or in the future on every node's clock.
+func (r *modelRun) checkAbsoluteExpiry(bucket *modelBucket) {
+	const writes = 8
+	key := pick(r.random, modelKeys...)
+	for range writes {
+		r.avoidExpiry(bucket, modelMargin)
+		w, token := r.randomWrite(bucket, key)
+		w.ttl = ""
+		if w.method == http.MethodPut {
+			w.expires = time.Now().Add(pick[time.Duration](r.random, -2, 2, 3) * time.Hour)
+		}
+		r.sendWrite(bucket, key, w, token)
+		r.get(bucket, key)
+	}
+	r.avoidExpiry(bucket, modelMargin)
+	r.checkPage(bucket, url.Values{}, bucket.list("", time.Now()), false)
+	r.find(bucket)
 }
 
 // createTable creates the table. It has its own random numbers, so that changes to its requests do not
@@ -776,6 +800,9 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 	if w.ttl != "" {
 		request.Query.Set("ttl", w.ttl)
 	}
+	if !w.expires.IsZero() {
+		request.Query.Set("expires", w.expires.UTC().Format(time.RFC3339Nano))
+	}
 	linearizable := bucket.isLinearizable()
 	switch {
 	case token == "":
@@ -805,7 +832,9 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 	var answer api.Object
 	status := r.send(request, &answer)
 	r.checkWrite(bucket, key, w, sent, status, &answer)
-	if status == http.StatusOK && returnsValue {
+	// A linearizable write returns the version that it has stored, even if that has already expired.
+	returnsExpired := linearizable && !w.expires.IsZero() && w.expires.Before(sent)
+	if status == http.StatusOK && returnsValue && !returnsExpired {
 		r.checkValues(bucket, key, answer.Values)
 	}
 	if status == http.StatusOK && idempotent {
@@ -816,7 +845,7 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 
 // checkWrite applies a write to the model, and compares the response.
 func (r *modelRun) checkWrite(bucket *modelBucket, key string, w modelWrite, sent time.Time, status int, answer *api.Object) {
-	var expires time.Time
+	expires := w.expires
 	if ttl, _ := time.ParseDuration(w.ttl); ttl > 0 && status == http.StatusOK {
 		expires = answer.Expires
 		earliest := sent.Add(ttl + min(r.skew, 0))
