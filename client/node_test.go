@@ -105,6 +105,19 @@ func TestCompareAndSetOfNewKeyHasOneWinner(t *testing.T) {
 	}
 }
 
+func TestFixedSettingOfUsedBucketHasAReason(t *testing.T) {
+	rondo, err := client.New(client.Config{Nodes: nodes, Timeout: time.Minute})
+	require.NoError(t, err)
+	defer rondo.Close()
+	_, err = rondo.Put(t.Context(), "used", "k", nil)
+	require.NoError(t, err)
+
+	_, err = rondo.ConfigureBucket(t.Context(), "used", client.BucketConfig{Consistency: api.Linearizable})
+	var e *client.Error
+	require.ErrorAs(t, err, &e)
+	assert.Equal(t, api.ReasonBucketUsed, e.Reason)
+}
+
 // Any value comes back as it was stored, and an update with the identity changes nothing.
 func TestValuesSurviveUpdate(t *testing.T) {
 	rondo, err := client.New(client.Config{Nodes: nodes, Timeout: time.Minute})

@@ -923,7 +923,7 @@ func formatError(err error) string {
 		if problem.Outcome != "" {
 			out += " " + string(problem.Outcome)
 		}
-		if problem.Reason != "" {
+		if problem.Code == api.CodeKeyNotFound {
 			out += " " + problem.Reason
 		}
 		return out

@@ -3,7 +3,6 @@ package transfer
 import (
 	"errors"
 	"net/http"
-	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -78,7 +77,7 @@ func isQuorumLost(err error) bool { return hasCode(err, api.CodeQuorumUnavailabl
 // isBucketUsed reports whether a bucket's settings were refused because it has held a key.
 func isBucketUsed(err error) bool {
 	problem, ok := errors.AsType[*client.Error](err)
-	return ok && problem.Code == api.CodeConflict && strings.Contains(problem.Detail, api.BucketUsedDetail)
+	return ok && problem.Reason == api.ReasonBucketUsed
 }
 
 func hasStatus(err error, status int) bool {

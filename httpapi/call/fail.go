@@ -115,7 +115,7 @@ func (c *Call) ProblemFor(err error) *api.Problem {
 }
 
 func (c *Call) quorumProblem(err *request.Error) *api.Problem {
-	p := &api.Problem{Code: err.Code, Detail: err.Detail, Outcome: err.Outcome, Replicas: err.Replicas}
+	p := &api.Problem{Code: err.Code, Detail: err.Detail, Reason: err.Reason, Outcome: err.Outcome, Replicas: err.Replicas}
 	if err.N > 0 {
 		p.Quorum = &api.QuorumCounts{N: err.N, Required: err.Required, Acked: err.Acked}
 		if c.IsWrite() {

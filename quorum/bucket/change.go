@@ -283,10 +283,10 @@ func (r *Registry) planCreation(ctx context.Context, name string, old, wanted En
 
 	held, unreachable := r.config.Agreement.AnyNodeEverStoredBucket(ctx, ring.BucketID(name, old.Generations.Current))
 	if held && old.Settings.Table == "" && wanted.Settings.Table != "" {
-		return Entry{}, request.Reject(api.CodeConflict, "a bucket that %s, cannot become a table: use another name, or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)", api.BucketUsedDetail)
+		return Entry{}, bucketUsedError("a bucket that has held a key, deleted or not, cannot become a table: use another name, or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)")
 	}
 	if held {
-		return Entry{}, request.Reject(api.CodeConflict, "n, group, resolve=merge and consistency=linearizable are fixed once the bucket %s: repeat them if you change other settings; or set them for a new bucket, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW); or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)", api.BucketUsedDetail)
+		return Entry{}, bucketUsedError("n, group, resolve=merge and consistency=linearizable are fixed once the bucket has held a key, deleted or not: repeat them if you change other settings; or set them for a new bucket, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW); or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)")
 	}
 	if e := checkEnoughOwnersResponded(layout, old.Settings.N, unreachable, "cannot set n, group, resolve=merge or consistency=linearizable, because they may hold keys of the bucket"); e != nil {
 		return Entry{}, e
@@ -308,6 +308,12 @@ func (r *Registry) planCreation(ctx context.Context, name string, old, wanted En
 		wanted.Generations.Current++
 	}
 	return wanted, nil
+}
+
+func bucketUsedError(detail string) *request.Error {
+	e := request.Reject(api.CodeConflict, "%s", detail)
+	e.Reason = api.ReasonBucketUsed
+	return e
 }
 
 // HasHeldKeys reports whether any node holds or has held a key of a bucket. It fails if the members

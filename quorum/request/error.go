@@ -17,6 +17,9 @@ type Error struct {
 	// Detail is a sentence for people, which includes what to do next.
 	Detail string
 
+	// Reason, if set, is the api.Problem.Reason. It is never sent to other nodes.
+	Reason string
+
 	// Outcome is set for writes only. It is api.NotApplied only if no replica can have stored the
 	// write, and otherwise api.Unknown.
 	Outcome api.Outcome
