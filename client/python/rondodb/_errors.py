@@ -119,7 +119,7 @@ def result_expired(result: "WriteResult | TxnResult") -> ResultExpiredError:
 
 def not_sent() -> NotAppliedError:
     error = NotAppliedError(
-        "the timeout passed before the request could be sent: raise timeout, or make fewer calls at once",
+        "too little time was left to send the request: raise timeout, or make fewer calls at once",
         {"code": "not_sent"},
     )
     error.temporary = True

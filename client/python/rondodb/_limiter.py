@@ -10,6 +10,7 @@ from ._errors import RondoError, not_sent
 from ._runtime import Event, Runtime
 
 DEFAULT_TIMEOUT = 15.0
+_MAX_RESERVE = 2.0
 
 
 @dataclass
@@ -24,6 +25,15 @@ class Call:
         """Restart the default time limit, which is there to end calls that get nowhere."""
         if self.has_default_limit:
             self.deadline = max(self.deadline, at + DEFAULT_TIMEOUT)
+
+    def reserve(self) -> float:
+        """Return how much of the time that is left is kept for the request, not spent in a queue.
+
+        Otherwise, under overload, each slot would go to a call that is about to give up.
+        """
+        if self.has_default_limit:
+            return 0
+        return min((self.deadline - time.monotonic()) / 4, _MAX_RESERVE)
 
 
 class Limiter:
@@ -47,7 +57,7 @@ class Limiter:
         return Slot(self)
 
     async def acquire(self, call: Call) -> "Slot":
-        """Wait for a slot until the call's deadline. Use the result in a with statement."""
+        """Wait for a slot while the call has enough time. Use the result in a with statement."""
         if time.monotonic() >= call.deadline:
             raise not_sent()
         slot = self.try_acquire() or await self._wait(call)
@@ -62,6 +72,7 @@ class Limiter:
 
     async def _wait(self, call: Call) -> "Slot":
         queue = self._started if call.has_started else self._fresh
+        reserve = call.reserve()
         granted = self._runtime.event()
         with self._mutex:
             queue[granted] = None
@@ -70,10 +81,10 @@ class Limiter:
                 self._pass_on()
         try:
             while True:
-                has_slot = await granted.wait(call.deadline - time.monotonic())
+                has_slot = await granted.wait(call.deadline - reserve - time.monotonic())
                 if not call.has_started:
                     call.note_progress(self._last_served)
-                if time.monotonic() >= call.deadline:
+                if time.monotonic() >= call.deadline - reserve:
                     raise not_sent()
                 if has_slot:
                     return Slot(self)

@@ -101,3 +101,10 @@ class LimiterTest(unittest.IsolatedAsyncioTestCase):
         with self.assertRaisesRegex(rondodb.NotAppliedError, "not_sent"):
             await waiter
         self.assertIsNotNone(self.limiter.try_acquire())
+
+    async def test_slot_is_not_wasted_on_a_call_that_is_about_to_give_up(self) -> None:
+        waiter = await self.enqueue()
+        self.skipped = 10 * DEFAULT_TIMEOUT - 1
+        self.limiter.release(was_served=True)
+        with self.assertRaisesRegex(rondodb.NotAppliedError, "not_sent"):
+            await waiter

@@ -167,7 +167,7 @@ export function aborted(signal: AbortSignal): NotAppliedError {
 }
 
 export function notSent(): NotAppliedError {
-  const detail = "the timeout passed before the request could be sent: raise timeoutMs, or make fewer calls at once";
+  const detail = "too little time was left to send the request: raise timeoutMs, or make fewer calls at once";
   return new NotAppliedError({ status: 0, code: "not_sent", detail });
 }
 

@@ -6,6 +6,7 @@ import { isNodeFailure } from "./request.js";
 import { startTimer } from "./retry.js";
 
 export const DEFAULT_TIMEOUT_MS = 15_000;
+const MAX_RESERVE_MS = 2000;
 
 /** One call of the application, with all its requests and retries. */
 export interface Call {
@@ -21,6 +22,14 @@ export interface Call {
 /** Restarts the default time limit, which is there to end calls that get nowhere. */
 export function noteProgress(call: Call, at = performance.now()): void {
   if (call.hasDefaultLimit) call.until = Math.max(call.until, at + DEFAULT_TIMEOUT_MS);
+}
+
+/**
+ * Returns how much of the time that is left is kept for the request, not spent in a queue. Otherwise, under
+ * overload, each slot would go to a call that is about to give up.
+ */
+function reserveOf(call: Call): number {
+  return call.hasDefaultLimit ? 0 : Math.min((call.until - performance.now()) / 4, MAX_RESERVE_MS);
 }
 
 /** Limits the requests in flight. */
@@ -41,7 +50,7 @@ export class Limiter {
     return this.#free === 0;
   }
 
-  /** Waits for a slot until the call ends, and holds it while `send` runs. */
+  /** Waits for a slot while the call has enough time, and holds it while `send` runs. */
   async run<T>(call: Call, send: () => Promise<T>): Promise<T> {
     if (call.signal?.aborted) throw aborted(call.signal);
     if (this.isFull) {
@@ -67,6 +76,8 @@ export class Limiter {
   /** Returns undefined once the call has a slot. */
   #wait(call: Call): Promise<RondoError | undefined> {
     const queue = call.hasStarted ? this.#started : this.#fresh;
+    const reserve = reserveOf(call);
+    const waitLeft = () => call.until - reserve - performance.now();
     const extend = () => {
       if (!call.hasStarted) noteProgress(call, this.#lastServed);
     };
@@ -83,11 +94,11 @@ export class Limiter {
       };
       const checkDeadline = () => {
         extend();
-        const left = call.until - performance.now();
+        const left = waitLeft();
         if (left > 0) timer = startTimer(checkDeadline, left);
         else leave(notSent());
       };
-      let timer = startTimer(checkDeadline, call.until - performance.now());
+      let timer = startTimer(checkDeadline, waitLeft());
       const stopListening = onAbort(call.signal, () => leave(aborted(call.signal!)));
       queue.add(grant);
     });

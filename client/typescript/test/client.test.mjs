@@ -384,6 +384,18 @@ virtual("timeoutMs includes the queue", async () => {
   assert.equal(performance.now(), 3000);
 });
 
+virtual("impatient callers do not collapse the throughput", async () => {
+  const { db } = scripted([() => sleep(100).then(ok)], "a", { maxInFlight: 1, timeoutMs: 1000 });
+  const results = [];
+  const keepCalling = async (_, caller) => {
+    await sleep(31 * caller);
+    while (performance.now() < 5000) results.push(await db.put("b", "k", 1).then(() => "ok", ({ code }) => code));
+  };
+  await Promise.all(Array.from({ length: 30 }, keepCalling));
+  assert.deepEqual(new Set(results), new Set(["ok", "not_sent"]));
+  assert.ok(results.filter((result) => result === "ok").length >= 50);
+});
+
 virtual("calls share one listener of their signal", async () => {
   const controller = new AbortController();
   const results = burst(scripted([silent], "a", { maxInFlight: 20 }).db, { signal: controller.signal });
