@@ -52,7 +52,6 @@ type Lock struct {
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	stop   chan struct{} // closed to stop renewLoop
 	done   chan struct{} // closed when renewLoop has returned
 	unlock sync.Once
 	err    error // the result of Unlock
@@ -95,7 +94,6 @@ func (c *Client) lock(ctx context.Context, bucket, key string, value []byte, acq
 		client: c.With(options),
 		ttl:    options.TTL,
 		sender: c.senders.acquire(),
-		stop:   make(chan struct{}),
 		done:   make(chan struct{}),
 	}
 	if c.timeout == 0 || c.timeout > l.attemptTimeout() {
@@ -126,7 +124,7 @@ func (l *Lock) Context() context.Context { return l.ctx }
 // not be deleted, and is left to expire.
 func (l *Lock) Unlock() error {
 	l.unlock.Do(func() {
-		close(l.stop)
+		l.cancel(nil)
 		<-l.done
 		l.err = l.release()
 		l.client.senders.release(l.sender)
@@ -142,7 +140,7 @@ func (l *Lock) renewAfter() time.Duration { return l.ttl / 3 }
 
 // safeLeaseDuration is how long after a write the key cannot have expired, even with a clock skew of a
 // quarter of the TTL.
-func (l *Lock) safeLeaseDuration() time.Duration { return l.ttl * 3 / 4 }
+func (l *Lock) safeLeaseDuration() time.Duration { return l.ttl / 4 * 3 }
 
 // acquire takes the lock. It fails only when ctx ends, or on a permanent error.
 func (l *Lock) acquire(ctx context.Context) error {
@@ -298,11 +296,11 @@ func (l *Lock) renewLoop() {
 	defer close(l.done)
 	for {
 		select {
-		case <-l.stop:
+		case <-l.ctx.Done():
 			return
 		case <-time.After(time.Until(l.lastWrite.Add(l.renewAfter()))):
 		}
-		// Unlock does not interrupt a renewal, because that would leave the revision unknown.
+		// If Unlock interrupts this, the context keeps its cause, and deleteKey finds out the revision.
 		err := l.updateIfUnchanged(l.ctx, l.lastWrite.Add(l.safeLeaseDuration()), l.put)
 		if err != nil {
 			l.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))
@@ -313,10 +311,11 @@ func (l *Lock) renewLoop() {
 
 // release deletes the key, unless the lock is lost.
 func (l *Lock) release() error {
-	if errors.Is(context.Cause(l.ctx), ErrLockLost) {
+	// After a pause of the process, Unlock can come before renewLoop has noticed that.
+	hasRunOut := time.Since(l.lastWrite) >= l.safeLeaseDuration()
+	if hasRunOut || errors.Is(context.Cause(l.ctx), ErrLockLost) {
 		return ErrLockLost
 	}
-	l.cancel(nil)
 
 	began := time.Now()
 	err := l.deleteKey(context.WithoutCancel(l.ctx))

@@ -338,3 +338,45 @@ func TestLockWaiterLongPolls(t *testing.T) {
 		assert.NoError(t, second.Unlock())
 	})
 }
+
+func TestUnlockDoesNotWaitForAFailingRenewal(t *testing.T) {
+	inMemory(t, func(t *testing.T, s *register, c *Client) {
+		lock, err := c.With(Options{TTL: time.Hour}).Lock(t.Context(), "locks", "report", nil)
+		require.NoError(t, err)
+		s.set(func() { s.silent = true })
+		time.Sleep(lock.renewAfter() + time.Second)
+
+		began := time.Now()
+		assert.True(t, IsTemporary(lock.Unlock()))
+		assert.LessOrEqual(t, time.Since(began), defaultTimeout)
+	})
+}
+
+func TestUnlockDuringARenewalDeletesTheKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newRegister()
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			s.ServeHTTP(w, r)
+			time.Sleep(time.Second) // delays the response
+		})
+		began := time.Now()
+		lock, err := c.Lock(t.Context(), "locks", "report", nil)
+		require.NoError(t, err)
+		time.Sleep(time.Until(began.Add(lock.renewAfter() + time.Second/2)))
+
+		require.NoError(t, lock.Unlock())
+		assert.Equal(t, 3, s.last, "a creation, one renewal and a delete")
+		assert.Zero(t, s.revision)
+	})
+}
+
+func TestUnlockAfterAPauseReportsTheLoss(t *testing.T) {
+	inMemory(t, func(t *testing.T, s *register, c *Client) {
+		lock, err := c.Lock(t.Context(), "locks", "report", nil)
+		require.NoError(t, err)
+		s.set(func() { s.silent = true })
+		synctest.Wait()
+		lock.lastWrite = lock.lastWrite.Add(-time.Hour) // no timer has fired yet
+		assert.ErrorIs(t, lock.Unlock(), ErrLockLost)
+	})
+}

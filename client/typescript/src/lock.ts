@@ -56,7 +56,7 @@ export class Lock {
   /** The last write that was sent. */
   #latest: LockWrite | undefined;
   #streakBegan = 0;
-  #renewing: Promise<LockLostError | undefined> | undefined;
+  #renewing: Promise<void> | undefined;
   #unlocking: Promise<RondoError | undefined> | undefined;
 
   /** @internal */
@@ -207,22 +207,19 @@ export class Lock {
   }
 
   /** Renews the lease until unlock, or until the lock is lost. */
-  async #renew(): Promise<LockLostError | undefined> {
+  async #renew(): Promise<void> {
     while (await sleep(this.#lastWrite + this.#renewAfter - performance.now(), this.signal)) {
-      // unlock does not interrupt a renewal, because that would leave the revision unknown.
-      const error = await this.#writeIfUnchanged(this.#put, { until: this.#safeUntil });
-      if (!error) continue;
-      const lost = new LockLostError(error);
-      this.#held.abort(lost);
-      return lost;
+      // If unlock interrupts this, the signal keeps its reason, and #deleteKey finds out the revision.
+      const error = await this.#writeIfUnchanged(this.#put, { until: this.#safeUntil, signal: this.signal });
+      if (error) this.#held.abort(new LockLostError(error));
     }
-    return undefined;
   }
 
   async #release(): Promise<RondoError | undefined> {
     if (!this.signal.aborted) this.#held.abort(); // the getter notices a lease that has run out
-    const lost = (await this.#renewing) ?? this.#held.signal.reason;
-    if (lost instanceof LockLostError) throw lost;
+    await this.#renewing;
+    const { reason } = this.#held.signal;
+    if (reason instanceof LockLostError) throw reason;
 
     const began = performance.now();
     const error = await this.#deleteKey();

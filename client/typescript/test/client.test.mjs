@@ -306,6 +306,25 @@ virtual("unlock reports a blocked event loop even if the release fails", async (
   await assert.rejects(lock.unlock(), LockLostError);
 });
 
+virtual("unlock does not wait for a failing renewal", async () => {
+  for (const outage of [silent, unavailable]) {
+    const lock = await scripted([ok, outage], "a", { timeoutMs: 1000 }).db.lock("b", "k", { ttlMs: 300_000 });
+    await sleep(100_500);
+    const began = performance.now();
+    assert.ok((await lock.unlock()).temporary);
+    assert.ok(performance.now() - began <= 1000);
+  }
+});
+
+virtual("unlock finds out the revision of a renewal that it has interrupted", async () => {
+  const { db, requests } = scripted([ok, silent, json({ context: "8" })]);
+  const lock = await db.lock("b", "k");
+  await sleep(10_500);
+  assert.equal(await lock.unlock(), undefined);
+  assert.equal(requests[2].headers["Idempotency-Key"], requests[1].headers["Idempotency-Key"]);
+  assert.equal(requests[3].headers["If-Match"], '"8"');
+});
+
 virtual("a lock that may be an old replay is renewed before it is returned", async () => {
   const { db, requests } = scripted([silent, silent, silent, ok], ["a"]);
   const lock = await db.lock("b", "k");
