@@ -151,7 +151,7 @@ func New(config Config) (*Client, error) {
 		return nil, fmt.Errorf("timeout %v: must not be negative", config.Timeout)
 	}
 	c := &Client{
-		timeout:   config.Timeout,
+		timeout:   min(config.Timeout, maxTimeLimit),
 		userAgent: config.UserAgent,
 		// Clients with the same configuration must not all load the same node.
 		rotation:      newNodeRotation(len(config.Nodes), mathrand.IntN(len(config.Nodes))),

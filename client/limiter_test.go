@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"io"
+	"math"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -193,4 +194,11 @@ func TestImpatientCallersDoNotCollapseThroughput(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLargestTimeout(t *testing.T) {
+	c, err := New(Config{Nodes: serve(t, success).names, Timeout: math.MaxInt64})
+	require.NoError(t, err)
+	defer c.Close()
+	assert.NoError(t, put(t.Context(), c))
 }

@@ -27,7 +27,8 @@ const (
 	minTimeout       = time.Millisecond // shortest timeout that a node accepts
 	usualNodeTimeout = 5 * time.Second  // the default of a node that is not configured otherwise
 	maxTimeout       = time.Minute
-	maxResponseBytes = 1 << 30 // bytes of one answer, or of one line of it
+	maxTimeLimit     = 365 * 24 * time.Hour // keeps sums with Config.Timeout from overflowing
+	maxResponseBytes = 1 << 30              // bytes of one answer, or of one line of it
 )
 
 // Request is a raw request to the HTTP API. Use it for endpoints that have no method in this

@@ -38,6 +38,7 @@ NETWORK_ERRORS = (httpx.TransportError, OSError)
 
 _MAX_ANSWER_TIME = 2.0  # is set aside for the node's answer after its own timeout
 _DEADLINE_MARGIN = 2.0  # exceeds the error of Node.clock_offset
+_MAX_TIME_LIMIT = 365 * 86400.0  # keeps the deadline of a write a valid date
 _MAX_PATIENCE = 2.0
 _CONNECT_TIMEOUT = 3.0
 _STREAM_IDLE_TIMEOUT = 22.0  # a healthy node sends a heartbeat every ten seconds
@@ -83,7 +84,7 @@ class Cluster:
         max_in_flight: int,
     ) -> None:
         self.runtime = runtime
-        self.time_limit = timeout or DEFAULT_TIMEOUT
+        self.time_limit = min(timeout or DEFAULT_TIMEOUT, _MAX_TIME_LIMIT)
         self.nodes = [Node(url) for url in urls]
         self.rotation = Rotation(self.nodes)
         self._trust = trust

@@ -148,7 +148,7 @@ class _BlockingEvent:
         self._event.set()
 
     async def wait(self, timeout: float | None) -> bool:
-        return self._event.wait(timeout)
+        return self._event.wait(None if timeout is None else min(timeout, threading.TIMEOUT_MAX))
 
 
 class BlockingRuntime:

@@ -1,4 +1,5 @@
 import asyncio
+import sys
 import time
 import unittest
 from unittest import mock
@@ -43,6 +44,11 @@ class TimeoutTest(ScriptedTest):
         self.script(ok())
         self.db.put("b", "k", 1)
         self.assertEqual(self.parameters("timeout"), ["0.8s"])
+
+    def test_largest_timeout(self) -> None:
+        self.script(ok())
+        rondodb.Client("a", timeout=sys.maxsize).put("b", "k", 1)
+        self.assertRegex(self.parameters("deadline")[0], r"^\d{4}-")
 
     def test_function_may_use_the_only_slot(self) -> None:
         self.script(ok(), ok(), ok())
