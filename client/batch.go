@@ -44,6 +44,8 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 		switch {
 		case result.Code == api.CodeKeyNotFound, result.Status == http.StatusOK && operations[i].Delete:
 			c.session.rememberAbsence(path, result.Context)
+		case result.Status == http.StatusOK && operations[i].Patch:
+			c.session.rememberPatch(path, operations[i].Context, result.Context, result.Values)
 		case result.Status == http.StatusOK:
 			c.session.remember(path, result.Context)
 		}

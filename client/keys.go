@@ -65,6 +65,14 @@ type Options struct {
 	Once bool
 }
 
+// condition returns the context that the options require of a linearizable key, or "".
+func (o *Options) condition() string {
+	if o.IfAbsent {
+		return NoContext
+	}
+	return cmp.Or(o.IfMatch, o.Context)
+}
+
 // encodeTTL returns a TTL in the form of the API, or "" if it is not set.
 func encodeTTL(ttl time.Duration) string {
 	switch ttl {
@@ -153,9 +161,12 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 	case err != nil:
 		return nil, err
 	}
-	if isNotFound := err != nil; isNotFound || r.Method == http.MethodDelete {
+	switch isNotFound := err != nil; {
+	case isNotFound, r.Method == http.MethodDelete:
 		c.session.rememberAbsence(r.Path, object.Context)
-	} else {
+	case r.Method == http.MethodPatch:
+		c.session.rememberPatch(r.Path, o.condition(), object.Context, object.Values)
+	default:
 		c.session.remember(r.Path, object.Context)
 	}
 	if object.ResultExpired {

@@ -4,13 +4,16 @@ import (
 	"maps"
 	"strings"
 	"sync"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // Session returns a client that carries causal contexts from request to request, and shares the
 // connections. It provides read-your-writes and monotonic reads for each key, on any node and at
 // any level. Its writes replace the versions that it has seen, and concurrent writes by others
 // become siblings. In a linearizable bucket, a put or delete of a key that has changed since fails
-// instead; see IsPreconditionFailed. Patches have no such condition. Listings are not part of the session.
+// instead; see IsPreconditionFailed. Patches have no such condition, and count as such a change unless
+// they return the value. Listings are not part of the session.
 //
 // Requests for the same key must not overlap. A session keeps a few hundred bytes per key, so
 // create one for each user or task.
@@ -40,10 +43,15 @@ func (s *session) context(path string) string {
 // whatever the value is.
 func (s *session) contextForPatch(path string) string {
 	context := s.context(path)
-	if context == NoContext || isRevision(context) {
+	if isCondition(context) {
 		return ""
 	}
 	return context
+}
+
+// isCondition reports whether a linearizable bucket would take a context for a condition.
+func isCondition(context string) bool {
+	return context == NoContext || isRevision(context)
 }
 
 // remember stores the context of a response. NoContext does not replace an earlier causal context, which
@@ -65,6 +73,18 @@ func (s *session) remember(path, context string) {
 func (s *session) rememberAbsence(path, context string) {
 	if isRevision(context) {
 		context = NoContext
+	}
+	s.remember(path, context)
+}
+
+// rememberPatch is remember for a patch that required condition, if any, and returned values. Its revision
+// may include writes that the session has not seen. The session then keeps its older condition, so that a
+// put cannot overwrite them.
+func (s *session) rememberPatch(path, condition, context string, values []api.Value) {
+	earlier := s.context(path)
+	mayHideWrites := isRevision(context) && len(values) == 0 && condition != earlier
+	if mayHideWrites && isCondition(earlier) {
+		return
 	}
 	s.remember(path, context)
 }

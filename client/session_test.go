@@ -94,6 +94,41 @@ func TestSessionForgetsRevisionOfAbsentKey(t *testing.T) {
 	}
 }
 
+// A put must not overwrite a write that came between the session's read and its patch.
+func TestSessionKeepsItsConditionAfterAPatch(t *testing.T) {
+	patches := map[string]func(s *Client, condition string) error{
+		"alone": func(s *Client, condition string) error {
+			_, err := s.With(Options{IfMatch: condition}).Patch(t.Context(), "b", "k", []byte(`{}`))
+			return err
+		},
+		"batch": func(s *Client, condition string) error {
+			_, err := s.Batch(t.Context(), "b", []api.Operation{{Patch: true, Key: "k", Context: condition}})
+			return err
+		},
+		"transaction": func(s *Client, condition string) error {
+			_, err := s.Commit(t.Context(), []api.TxnOperation{{Action: api.TxnPatch, Bucket: "b", Key: "k", Context: condition}})
+			return err
+		},
+	}
+	for _, test := range []struct{ earlier, condition, response, want string }{
+		{"7", "", `"context":"9"`, "7"},
+		{NoContext, "", `"context":"9"`, NoContext},
+		{"7", Exists, `"context":"9"`, "7"},
+		{"7", "7", `"context":"9"`, "9"},
+		{"7", "", `"context":"9","values":[{"value":{}}]`, "9"},
+		{"", "", `"context":"9"`, "9"},
+		{NoContext, "", `"context":"causal"`, "causal"},
+	} {
+		c := serve(t, respond(200, `{`+test.response+`,"results":[{"status":200,`+test.response+`}]}`))
+		for name, patch := range patches {
+			s := c.Session()
+			s.session.remember(pathOf("b", "k"), test.earlier)
+			require.NoError(t, patch(s, test.condition))
+			assert.Equal(t, test.want, s.session.context(pathOf("b", "k")), "%s: %v", name, test)
+		}
+	}
+}
+
 // Every kind of batch operation uses and updates its session's contexts.
 func TestSessionWithBatches(t *testing.T) {
 	var sent []string

@@ -47,8 +47,12 @@ func (c *Client) Commit(ctx context.Context, operations []api.TxnOperation) (*ap
 	wantsValues := c.options.ReturnValue
 	for i, o := range operations {
 		wantsValues = wantsValues || o.Action == api.TxnGet
-		if condition := result.Results[i].Context; condition != "" {
-			c.session.remember(pathOf(o.Bucket, string(o.Key)), condition)
+		path := pathOf(o.Bucket, string(o.Key))
+		switch state := result.Results[i]; {
+		case o.Action == api.TxnPatch:
+			c.session.rememberPatch(path, o.Context, state.Context, state.Values)
+		case state.Context != "":
+			c.session.remember(path, state.Context)
 		}
 	}
 	if result.Replayed && wantsValues {

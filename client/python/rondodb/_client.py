@@ -34,7 +34,18 @@ from ._idempotency import SenderPool
 from ._limiter import Call
 from ._listing import Watcher, log_watch_error, paginate, read_page
 from ._lock import AsyncLock, Streaks
-from ._model import UNSET, Duration, Entry, Key, Level, Page, TxnResult, Unset, WriteResult
+from ._model import (
+    NO_CONTEXT,
+    UNSET,
+    Duration,
+    Entry,
+    Key,
+    Level,
+    Page,
+    TxnResult,
+    Unset,
+    WriteResult,
+)
 from ._nodes import base_url, is_confidential
 from ._operations import (
     Delete,
@@ -167,7 +178,8 @@ class AsyncClient:
 
         It reads its own writes at any level, and its writes replace only what it has seen. In a
         linearizable bucket, a put or delete of a key that has changed since therefore raises
-        PreconditionFailedError. Patches have no such condition.
+        PreconditionFailedError. Patches have no such condition, and count as such a change unless
+        they return the value.
 
         Calls for the same key must not overlap. It grows with each key: use one per user or task.
         """
@@ -533,7 +545,7 @@ class AsyncClient:
             result = decode_result(bucket, operation, entry)
             txn.results.append(result)
             if result.context:
-                self._remember(result, is_absent=_is_absent(operation, result))
+                self._remember_operation(operation, result)
         if txn.replayed and (return_value or any(isinstance(op, Get) for _, op in steps)):
             raise result_expired(txn)
         return txn
@@ -739,6 +751,12 @@ class AsyncClient:
         if self._session:
             self._session.remember(result.bucket, result.key, result.context, is_absent=is_absent)
 
+    def _remember_operation(self, operation: Operation, result: Entry | WriteResult) -> None:
+        if self._session and isinstance(operation, Patch):
+            self._session.remember_patch(result, condition("context", operation.context))
+        else:
+            self._remember(result, is_absent=_is_absent(operation, result))
+
     def _set_value(self, request: Request, value: object, content_type: str | None) -> None:
         request.body, content_type = self._encoder.encode(value, content_type)
         set_header(request, "Content-Type", content_type)
@@ -780,7 +798,10 @@ class AsyncClient:
 
         document = await self._send(request, once=once or is_conditional or is_revision(context))
         result = decode_write(bucket, key, document)
-        self._remember(result, is_absent=request.method == "DELETE")
+        if self._session and request.method == "PATCH":
+            self._session.remember_patch(result, NO_CONTEXT if if_absent else required or context)
+        else:
+            self._remember(result, is_absent=request.method == "DELETE")
         if document.get("result_expired"):
             raise result_expired(result)
         return result
@@ -813,7 +834,7 @@ class AsyncClient:
         for operation, entry in zip(operations, reply.document["results"], strict=True):
             if entry["status"] == 200 or entry.get("code") == "key_not_found":
                 result = decode_result(bucket, operation, entry)
-                self._remember(result, is_absent=_is_absent(operation, result))
+                self._remember_operation(operation, result)
                 results.append(result)
             else:
                 results.append(from_problem(entry, read_only=not is_write(operation)))

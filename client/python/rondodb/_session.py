@@ -1,6 +1,6 @@
 """The contexts that a session carries from call to call."""
 
-from ._model import NO_CONTEXT, Key
+from ._model import NO_CONTEXT, Entry, Key, WriteResult
 from ._wire import is_revision, key_text
 
 
@@ -12,8 +12,8 @@ class Session:
 
     def context(self, bucket: str, key: Key, *, for_patch: bool) -> str | None:
         context = self._contexts.get((bucket, key_text(key)))
-        if for_patch and (context == NO_CONTEXT or is_revision(context)):
-            return None  # it would be a condition, but a patch applies to whatever the value is
+        if for_patch and _is_condition(context):
+            return None  # a patch applies to whatever the value is
         return context
 
     def remember(self, bucket: str, key: str, context: str, *, is_absent: bool) -> None:
@@ -25,5 +25,22 @@ class Session:
         if context != NO_CONTEXT or earlier is None or is_revision(earlier):
             self._contexts[bucket, key] = context
 
+    def remember_patch(self, result: Entry | WriteResult, condition: str | None) -> None:
+        """Like remember, for a patch that required condition.
+
+        Its revision may include writes that the session has not seen. The session then keeps its
+        older condition, so that a put cannot overwrite them.
+        """
+        earlier = self._contexts.get((result.bucket, result.key))
+        may_hide_writes = is_revision(result.context) and not result.versions
+        if may_hide_writes and _is_condition(earlier) and condition != earlier:
+            return
+        self.remember(result.bucket, result.key, result.context, is_absent=False)
+
     def forget(self, bucket: str) -> None:
         self._contexts = {name: c for name, c in self._contexts.items() if name[0] != bucket}
+
+
+def _is_condition(context: str | None) -> bool:
+    """Report whether a linearizable bucket would take a context for a condition."""
+    return context == NO_CONTEXT or is_revision(context)

@@ -1,7 +1,7 @@
 import { type BatchResult, MAX_BATCH, runBatch } from "./batch.js";
 import { type BucketSettings, configureBucket, deletePrefix, dropBucket } from "./buckets.js";
 import { escapeKey, keyText, prefixQuery, targetOf } from "./encoding.js";
-import { type Entry, type Key, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
+import { type Entry, type Key, NO_CONTEXT, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
 import { asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
 import { sendOnce } from "./idempotency.js";
 import { type Call, noteProgress } from "./limiter.js";
@@ -77,7 +77,7 @@ export class Client {
    * Returns a client that carries contexts from call to call. It provides read-your-writes and monotonic
    * reads for each key, and its writes replace only the versions that it has seen. In a linearizable bucket,
    * a put or delete of a key that has changed since therefore throws PreconditionFailedError. Patches have
-   * no such condition.
+   * no such condition, and count as such a change unless they return the value.
    *
    * Calls for the same key must not overlap. A session remembers every key, so create one for each user
    * or task.
@@ -344,10 +344,11 @@ export class Client {
   }
 
   async #write<T>(call: Call, request: KeyRequest): Promise<WriteResult<T>> {
-    const { action, bucket, key } = request;
+    const { action, bucket, key, options } = request;
     const { body, source } = await this.#send(call, request);
     const result = new WriteResult<T>(bucket, key, body, source);
-    this.#session?.remember(targetOf(bucket, key), action, result);
+    const condition = options.ifAbsent ? NO_CONTEXT : (options.ifMatch ?? options.context);
+    this.#session?.remember(targetOf(bucket, key), action, result, condition);
     if (body.result_expired) throw new ResultExpiredError(result);
     return result;
   }
@@ -397,7 +398,8 @@ export class Client {
     for (const operation of prepared) operation.context ??= this.#session?.context(operation.target, operation.action);
     const results = await runBatch<T>(this.#transport, call, bucket, prepared, options);
     for (const [i, result] of results.entries()) {
-      if (!(result instanceof RondoError)) this.#session?.remember(prepared[i]!.target, prepared[i]!.action, result);
+      const { target, action, context } = prepared[i]!;
+      if (!(result instanceof RondoError)) this.#session?.remember(target, action, result, context);
     }
     return results;
   }

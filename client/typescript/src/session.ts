@@ -8,18 +8,21 @@ export class Session {
   /** Returns the context to send with an action, such as "get" or "patch". */
   context(target: string, action: string): string | undefined {
     const context = this.#contexts.get(target);
-    // These would be conditions, but a patch applies to whatever the value is.
-    if (action === "patch" && (context === NO_CONTEXT || isRevision(context))) return undefined;
+    if (action === "patch" && isCondition(context)) return undefined; // it applies to whatever the value is
     return context;
   }
 
-  /** Stores the context of the response to an action. */
-  remember(target: string, action: string, { context, versions }: { context: string; versions: unknown[] }): void {
+  /** Stores the context of the response to an action, which may have required a condition. */
+  remember(target: string, action: string, { context, versions }: { context: string; versions: unknown[] }, condition?: string): void {
+    const earlier = this.#contexts.get(target);
+    // The revision of a patch may include writes that the session has not seen, which a put must not overwrite.
+    const mayHideWrites = action === "patch" && isRevision(context) && versions.length === 0;
+    if (mayHideWrites && isCondition(earlier) && condition !== earlier) return;
+
     // The revision of a tombstone stops matching when that is garbage collected.
     const isAbsent = action === "delete" || (action === "get" && versions.length === 0);
     const latest = isAbsent && isRevision(context) ? NO_CONTEXT : context;
     // A causal context covers more than NO_CONTEXT. But a linearizable key is never stale.
-    const earlier = this.#contexts.get(target);
     if (latest !== NO_CONTEXT || earlier === undefined || isRevision(earlier)) this.#contexts.set(target, latest);
   }
 
@@ -28,4 +31,9 @@ export class Session {
       if (target.startsWith(`/v1/kv/${bucket}/`)) this.#contexts.delete(target);
     }
   }
+}
+
+/** Reports whether a linearizable bucket would take a context for a condition. */
+function isCondition(context: string | undefined): boolean {
+  return context === NO_CONTEXT || isRevision(context);
 }

@@ -61,9 +61,9 @@ export async function commit<T>(
     throw networkError(request, node.url, new Error("the results do not match the operations"));
   }
   const results = wires.map((wire, i) => {
-    const { action, bucket, key, target } = operations[i]!;
+    const { action, bucket, key, target, context } = operations[i]!;
     const state = action === "get" ? new Entry<T>(bucket, key, wire, source) : new KeyState<T>(bucket, key, wire, source);
-    if (state.context) session?.remember(target, action, state);
+    if (state.context) session?.remember(target, action, state, context);
     return state;
   });
   const result = { revision, replayed, results, receipt };

@@ -494,6 +494,31 @@ virtual("a session forgets the revision of an absent key", async () => {
   }
 });
 
+virtual("a patch does not hide an unseen write from a session", async () => {
+  const patches = [
+    (db, options) => db.patch("b", "k", {}, options),
+    (db, options) => db.batch("b", [{ patch: "k", value: {}, ...options }]),
+    (db, options) => db.commit([{ bucket: "b", patch: "k", value: {}, ...options }]),
+  ];
+  for (const [earlier, options, response, want] of [
+    ["7", {}, { context: "9" }, "7"],
+    ["none", {}, { context: "9" }, "none"],
+    ["7", { context: "exists" }, { context: "9" }, "7"],
+    ["7", { context: "7" }, { context: "9" }, "9"],
+    ["7", {}, entry("k", 9), "9"],
+    ["none", {}, { context: "causal" }, "causal"],
+  ]) {
+    for (const patch of patches) {
+      const { db, requests } = scripted([json(entry("k", earlier)), json({ ...response, results: [{ status: 200, ...response }] })]);
+      const session = db.session();
+      await session.get("b", "k");
+      await patch(session, options);
+      await session.put("b", "k", 1);
+      assert.equal(requests[2].headers["Rondo-Context"], want, String(patch));
+    }
+  }
+});
+
 virtual("an error names its key and its caller", async () => {
   async function checkout() {
     await scripted([conflict]).db.put("carts", "ann", 1, { ifAbsent: true });

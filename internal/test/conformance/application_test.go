@@ -183,8 +183,10 @@ func (s *scenario) linearizableSession() {
 		s.store(linearizable, s.key, `{"n":1}`)
 		s.do(patch)
 		s.assertCount(linearizable, 2)
+		s.failWith(api.CodePreconditionFailed, api.NotApplied, s.command("put", linearizable, "v"))
 	}
 
+	s.do(s.command("get", linearizable, ""))
 	s.store(linearizable, s.key, "unseen")
 	s.failWith(api.CodePreconditionFailed, api.NotApplied, s.command("put", linearizable, "v"))
 }

@@ -1,0 +1,44 @@
+"""Which context a session sends with its next put."""
+
+from collections.abc import Callable
+from typing import Any
+
+import rondodb
+
+from .fake import ScriptedTest, ok
+
+
+class SessionTest(ScriptedTest):
+    def session_that_has_read(self, key: str, context: str) -> rondodb.Client:
+        session = self.db.session()
+        self.script(ok(context=context, values=[{"value": {}, "content_type": "application/json"}]))
+        session.get("b", key)
+        return session
+
+    def context_of_put(self, session: rondodb.Client, key: str) -> str:
+        self.script(ok())
+        session.put("b", key, 1)
+        return self.headers("Rondo-Context")[-1]
+
+    def test_patch_does_not_hide_an_unseen_write(self) -> None:
+        patches: list[Callable[[rondodb.Client, dict[str, Any]], object]] = [
+            lambda db, options: db.patch("b", "k", {}, **options),
+            lambda db, options: db.batch("b", [rondodb.Patch("k", {}, **options)]),
+            lambda db, options: db.commit([("b", rondodb.Patch("k", {}, **options))]),
+        ]
+        values = [{"value": {}, "content_type": "application/json"}]
+        cases: list[tuple[str, dict[str, Any], dict[str, Any], str]] = [
+            ("7", {}, {"context": "9"}, "7"),
+            ("none", {}, {"context": "9"}, "none"),
+            ("7", {"context": rondodb.EXISTS}, {"context": "9"}, "7"),
+            ("7", {"context": "7"}, {"context": "9"}, "9"),
+            ("7", {}, {"context": "9", "values": values}, "9"),
+            ("none", {}, {"context": "causal"}, "causal"),
+        ]
+        for earlier, options, response, want in cases:
+            for i, patch in enumerate(patches):
+                with self.subTest(i, earlier=earlier, options=options, response=response):
+                    session = self.session_that_has_read("k", earlier)
+                    self.script(ok(**response, results=[response | {"status": 200}]))
+                    patch(session, options)
+                    self.assertEqual(self.context_of_put(session, "k"), want)
