@@ -71,7 +71,7 @@ func (c *Client) DropBucket(ctx context.Context, bucket string) error {
 	if err := c.Do(ctx, r, nil); err != nil {
 		return err
 	}
-	c.session.forget(pathOf(bucket, "")) // nodes reject the contexts of a dropped bucket
+	c.session.forget(bucket, "") // nodes reject the contexts of a dropped bucket
 	return nil
 }
 
@@ -117,5 +117,6 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (delet
 		cause := cmp.Or(err, errors.New(cmp.Or(progress.Error, "the response has ended early")))
 		return progress.Deleted, &Error{Problem: api.Problem{Code: CodeIncomplete, Outcome: api.Unknown}, Err: cause}
 	}
+	c.session.forget(bucket, prefix) // their revisions would no longer match
 	return progress.Deleted, nil
 }

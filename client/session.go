@@ -2,6 +2,7 @@ package client
 
 import (
 	"maps"
+	"net/url"
 	"strings"
 	"sync"
 
@@ -89,12 +90,16 @@ func (s *session) rememberPatch(path, condition, context string, values []api.Va
 	s.remember(path, context)
 }
 
-// forget removes the contexts of all keys whose path begins with prefix.
-func (s *session) forget(prefix string) {
+// forget removes the contexts of a bucket's keys that begin with prefix.
+func (s *session) forget(bucket, prefix string) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.contexts, func(path, _ string) bool { return strings.HasPrefix(path, prefix) })
+	maps.DeleteFunc(s.contexts, func(path, _ string) bool {
+		// The escaped form of "." is not a prefix of that of ".a".
+		unescaped, _ := url.PathUnescape(path) // pathOf has escaped it
+		return strings.HasPrefix(unescaped, keysPath+bucket+"/"+prefix)
+	})
 }

@@ -129,6 +129,23 @@ func TestSessionKeepsItsConditionAfterAPatch(t *testing.T) {
 	}
 }
 
+func TestSessionForgetsADeletedPrefix(t *testing.T) {
+	c := serve(t, respond(200, `{"done":true,"ok":true}`))
+	for _, test := range []struct{ bucket, prefix, key, want string }{
+		{"b", "a/", "a/1", ""},
+		{"b", ".", ".a", ""},
+		{"b", "\xc3", "é", ""},
+		{"b", "%", "/", "7"},
+		{"other", "a/", "a/1", "7"},
+	} {
+		s := c.Session()
+		s.session.remember(pathOf("b", test.key), "7")
+		_, err := s.DeletePrefix(t.Context(), test.bucket, test.prefix)
+		require.NoError(t, err)
+		assert.Equal(t, test.want, s.session.context(pathOf("b", test.key)), test)
+	}
+}
+
 // Every kind of batch operation uses and updates its session's contexts.
 func TestSessionWithBatches(t *testing.T) {
 	var sent []string

@@ -725,6 +725,8 @@ class AsyncClient:
             incomplete = OutcomeUnknownError(detail, {"code": "incomplete"})
             incomplete.temporary = True
             raise incomplete
+        if self._session:
+            self._session.forget(bucket, prefix)  # their revisions would no longer match
         return int(progress["deleted"])
 
     def _begin_call(self) -> "AsyncClient":

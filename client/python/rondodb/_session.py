@@ -1,7 +1,7 @@
 """The contexts that a session carries from call to call."""
 
 from ._model import NO_CONTEXT, Entry, Key, WriteResult
-from ._wire import is_revision, key_text
+from ._wire import is_revision, key_bytes, key_text
 
 
 class Session:
@@ -37,8 +37,11 @@ class Session:
             return
         self.remember(result.bucket, result.key, result.context, is_absent=False)
 
-    def forget(self, bucket: str) -> None:
-        self._contexts = {name: c for name, c in self._contexts.items() if name[0] != bucket}
+    def forget(self, bucket: str, prefix: Key = "") -> None:
+        start = key_bytes(prefix)  # it may end within a character
+        for name in self._contexts.copy():
+            if name[0] == bucket and key_bytes(name[1]).startswith(start):
+                self._contexts.pop(name, None)
 
 
 def _is_condition(context: str | None) -> bool:

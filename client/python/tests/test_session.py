@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
+import httpx
+
 import rondodb
 
 from .fake import ScriptedTest, ok
@@ -42,3 +44,17 @@ class SessionTest(ScriptedTest):
                     self.script(ok(**response, results=[response | {"status": 200}]))
                     patch(session, options)
                     self.assertEqual(self.context_of_put(session, "k"), want)
+
+    def test_deleted_prefix_is_forgotten(self) -> None:
+        cases: list[tuple[str, str | bytes, str, str]] = [
+            ("b", "a/", "a/1", ""),
+            ("b", b"\xc3", "é", ""),
+            ("b", "%", "/", "7"),
+            ("other", "a/", "a/1", "7"),
+        ]
+        for bucket, prefix, key, want in cases:
+            with self.subTest(bucket=bucket, prefix=prefix):
+                session = self.session_that_has_read(key, "7")
+                self.script(httpx.Response(200, text='{"deleted":1,"done":true,"ok":true}\n'))
+                session.delete_prefix(bucket, prefix)
+                self.assertEqual(self.context_of_put(session, key), want)

@@ -323,7 +323,9 @@ export class Client {
    */
   async deletePrefix(bucket: string, prefix: Key, options: CallOptions = {}): Promise<number> {
     checkOptions(options, SUPPORTED.call);
-    return deletePrefix(this.#transport, this.#newCall(options), bucket, prefix);
+    const deleted = await deletePrefix(this.#transport, this.#newCall(options), bucket, prefix);
+    this.#session?.forget(bucket, prefix); // their revisions would no longer match
+    return deleted;
   }
 
   #newCall({ signal }: CallOptions): Call {

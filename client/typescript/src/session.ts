@@ -1,4 +1,5 @@
-import { NO_CONTEXT } from "./entry.js";
+import { targetOf } from "./encoding.js";
+import { type Key, NO_CONTEXT } from "./entry.js";
 import { isRevision } from "./request.js";
 
 /** The latest context of each key, by target. */
@@ -26,9 +27,12 @@ export class Session {
     if (latest !== NO_CONTEXT || earlier === undefined || isRevision(earlier)) this.#contexts.set(target, latest);
   }
 
-  forget(bucket: string): void {
+  /** Removes the contexts of a bucket's keys that begin with a prefix. */
+  forget(bucket: string, prefix?: Key): void {
+    // Each byte is escaped on its own, so the target of a prefix is a prefix of the targets.
+    const start = prefix === undefined ? `/v1/kv/${bucket}/` : targetOf(bucket, prefix);
     for (const target of this.#contexts.keys()) {
-      if (target.startsWith(`/v1/kv/${bucket}/`)) this.#contexts.delete(target);
+      if (target.startsWith(start)) this.#contexts.delete(target);
     }
   }
 }

@@ -519,6 +519,22 @@ virtual("a patch does not hide an unseen write from a session", async () => {
   }
 });
 
+virtual("a session forgets a deleted prefix", async () => {
+  for (const [bucket, prefix, key, want] of [
+    ["b", "a/", "a/1", undefined],
+    ["b", Uint8Array.of(0xc3), "é", undefined],
+    ["b", "%", "/", "7"],
+    ["other", "a/", "a/1", "7"],
+  ]) {
+    const { db, requests } = scripted([json(entry(key, 7)), () => new Response('{"deleted":1,"ok":true}\n'), ok]);
+    const session = db.session();
+    await session.get("b", key);
+    await session.deletePrefix(bucket, prefix);
+    await session.put("b", key, 1);
+    assert.equal(requests[2].headers["Rondo-Context"], want, key);
+  }
+});
+
 virtual("an error names its key and its caller", async () => {
   async function checkout() {
     await scripted([conflict]).db.put("carts", "ann", 1, { ifAbsent: true });

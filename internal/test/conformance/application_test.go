@@ -189,6 +189,9 @@ func (s *scenario) linearizableSession() {
 	s.do(s.command("get", linearizable, ""))
 	s.store(linearizable, s.key, "unseen")
 	s.failWith(api.CodePreconditionFailed, api.NotApplied, s.command("put", linearizable, "v"))
+
+	s.do(Command{Op: "delete_prefix", Bucket: linearizable, Prefix: []byte(s.key)})
+	s.do(s.command("put", linearizable, "v"))
 }
 
 // shortConfiguration has the addresses in one string, and a password without a user.
