@@ -47,6 +47,9 @@ func (c *Client) ConfigureBucket(ctx context.Context, bucket string, config Buck
 	if err != nil {
 		return nil, invalidArgument(fmt.Sprintf("encode the settings: %v", err))
 	}
+	if string(body) == "{}" {
+		return nil, invalidArgument("no setting is given, and a zero field leaves one as it is: for no expiry, set TTL to NoExpiry")
+	}
 
 	r := Request{Method: http.MethodPatch, Path: bucketsPath + url.PathEscape(bucket), Timed: true, Body: body}
 	settings := &api.BucketSettings{}

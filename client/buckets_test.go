@@ -57,3 +57,8 @@ func TestConfigureBucketSendsOnlyWhatIsSet(t *testing.T) {
 	require.NoError(t, err)
 	assert.JSONEq(t, `{"dw":0,"sloppy":false,"ttl":"0s","index":[]}`, string(body))
 }
+
+func TestConfigureBucketNeedsASetting(t *testing.T) {
+	_, err := serve(t, success).ConfigureBucket(t.Context(), "b", BucketConfig{TTL: 0})
+	assert.ErrorContains(t, err, "NoExpiry")
+}

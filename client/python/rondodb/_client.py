@@ -134,7 +134,7 @@ class AsyncClient:
             raise InvalidArgumentError(
                 "TLS is configured, but an address is not encrypted: use https://"
             )
-        limit = None if timeout is None else seconds(timeout)
+        limit = None if timeout is None else seconds("timeout", timeout)
         if limit is not None and not 0 < limit < math.inf:
             raise InvalidArgumentError("timeout must be positive and finite, or None")
         if not isinstance(max_in_flight, int) or max_in_flight < 1:
@@ -631,12 +631,13 @@ class AsyncClient:
             wait: When to stop trying, and raise LockHeldError or the error of the last attempt.
                 With 0, there is one attempt. The client's timeout limits only each attempt.
         """
-        if not seconds(wait) >= 0:
+        max_wait = seconds("wait", wait)
+        if not max_wait >= 0:
             raise InvalidArgumentError(f"wait is {wait}: use 0 to try once, or a positive duration")
         name = (bucket, key_text(key))
         encoded = self._encoder.encode(value, None)
-        lock = AsyncLock(self._senders, self._streaks, name, encoded, seconds(ttl))
-        await lock._acquire(seconds(wait))
+        lock = AsyncLock(self._senders, self._streaks, name, encoded, seconds("ttl", ttl))
+        await lock._acquire(max_wait)
         try:
             yield lock
         except asyncio.CancelledError:
@@ -684,7 +685,12 @@ class AsyncClient:
             "sloppy": sloppy,
             "backup": backup,
         }
-        body = encode_json({name: value for name, value in settings.items() if value is not None})
+        changes = {name: value for name, value in settings.items() if value is not None}
+        if not changes:
+            raise InvalidArgumentError(
+                "no setting is given, and None leaves one as it is: for no expiry, use ttl=math.inf"
+            )
+        body = encode_json(changes)
         return await self._send(Request("PATCH", bucket_path(bucket, "buckets"), {}, body=body))
 
     async def drop_bucket(self, bucket: str) -> None:

@@ -68,8 +68,15 @@ def is_revision(context: str | None) -> bool:
     return context is not None and context.isdigit()
 
 
-def seconds(duration: Duration) -> float:
-    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+def seconds(name: str, duration: Duration) -> float:
+    """Return the value of an option such as ttl."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if not hasattr(duration, "__float__"):
+        raise InvalidArgumentError(
+            f"{name} is {duration!r}: use a number of seconds or a timedelta, or leave it out"
+        )
+    return float(duration)
 
 
 def encode_duration(duration: float) -> str:
@@ -79,10 +86,11 @@ def encode_duration(duration: float) -> str:
 def encode_ttl(ttl: Duration | None) -> str | None:
     if ttl is None:
         return None
+    duration = seconds("ttl", ttl)
     # To the API, 0 means no expiry. Here it is more likely the rest of a time that has run out.
-    if not seconds(ttl) >= 1:
+    if not duration >= 1:
         raise InvalidArgumentError(f"ttl is {ttl}: use at least 1 s, or math.inf for no expiry")
-    return "0" if seconds(ttl) == math.inf else encode_duration(seconds(ttl))
+    return "0" if duration == math.inf else encode_duration(duration)
 
 
 def condition(name: str, value: str | Unset) -> str | None:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 class ArgumentTest(ScriptedTest):
     def test_refused_without_a_request(self) -> None:
         unset: Any = None
+        text: Any = "5"
         calls: list[Callable[[], object]] = [
             lambda: rondodb.Client([]),
             lambda: rondodb.Client("a:port"),
@@ -42,6 +43,11 @@ class ArgumentTest(ScriptedTest):
             lambda: self.db.batch("b", [rondodb.Delete("k", context=unset)]),
             lambda: self.db.commit([("b", rondodb.Check("k", unset))]),
             lambda: self.db.put("b", "k", 1, ttl=0),
+            lambda: self.db.put("b", "k", 1, ttl=text),
+            lambda: rondodb.Client(timeout=text),
+            lambda: self.enterContext(self.db.lock("b", "k", ttl=unset)),
+            lambda: self.enterContext(self.db.lock("b", "k", wait=unset)),
+            lambda: self.db.configure_bucket("b", ttl=None),
             lambda: self.db.find_page("b", "email", unset),
             lambda: self.db.delete_prefix("b", ""),
             lambda: self.enterContext(self.db.lock("b", "k", ttl=math.inf)),

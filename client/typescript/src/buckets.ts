@@ -37,8 +37,10 @@ export async function configureBucket(transport: Transport, call: Call, bucket: 
   checkOptions(config, SUPPORTED.bucket);
   const { ttlMs, ...settings } = config;
   const fields = Object.entries({ ...settings, ttl: ttlMs === undefined ? undefined : encodeTtl(ttlMs) });
+  const changes = fields.filter(([, value]) => value !== undefined);
+  if (changes.length === 0) throw invalidArgument("no setting is given, and undefined leaves one as it is: for no expiry, use ttlMs: Infinity");
   // JSON.stringify would turn NaN into null, which resets a setting.
-  const { body } = encodeValue(Object.fromEntries(fields.filter(([, value]) => value !== undefined)));
+  const { body } = encodeValue(Object.fromEntries(changes));
   const request = { method: "PATCH", target: `/v1/buckets/${checkBucket(bucket)}?`, readOnly: false, body };
   return (await transport.send<BucketSettings>(request, call)).body;
 }

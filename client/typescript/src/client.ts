@@ -420,6 +420,9 @@ export class Client {
 /** Only a prefix that is left out means all keys. One that is undefined, like an unset variable, is refused later. */
 function prefixAndOptions<Options extends CallOptions>(rest: [prefix?: Key, options?: Options]): [Key, Options] {
   const [prefix, options = {} as Options] = rest;
+  if (prefix && typeof prefix === "object" && !ArrayBuffer.isView(prefix)) {
+    throw invalidArgument('the options come after the prefix: for all keys, pass "" as the prefix');
+  }
   return [rest.length === 0 ? "" : prefix!, options];
 }
 

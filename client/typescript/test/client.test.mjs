@@ -183,6 +183,7 @@ virtual("arguments that would silently change their meaning are refused", async 
     () => db.get("b", "k", { signal: new AbortController() }),
     () => db.deletePrefix("b", ""),
     () => db.configureBucket("b", { w: NaN }),
+    () => db.configureBucket("b", { ttlMs: undefined }),
     () => db.configureBucket("b", { ttl: "1h" }),
     () => db.find("b", "email", { is: [] }).next(),
     () => db.list("b", undefined).next(),
@@ -205,6 +206,13 @@ virtual("arguments that would silently change their meaning are refused", async 
     await assert.rejects(call, InvalidArgumentError, String(call));
   }
   assert.equal(hosts(), "");
+});
+
+virtual("options in place of the prefix get advice", async () => {
+  const { db } = scripted([ok]);
+  for (const call of [() => db.listPage("b", { limit: 1 }), () => db.list("b", {}).next(), () => db.watch("b", {}).next()]) {
+    await assert.rejects(call, /the options come after the prefix/, String(call));
+  }
 });
 
 virtual("every call sends its consistency levels", async () => {
