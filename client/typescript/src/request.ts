@@ -121,12 +121,14 @@ export function networkError(request: Request, url: string, cause: unknown): Ron
   const system = ((cause as Error | undefined)?.cause ?? cause ?? {}) as SystemError;
   const reason = (system.message || system.code || String(cause)).trim();
   const advice = tlsAdvice(system);
-  if (advice || neverConnected(system)) {
+  // Plain text in place of a TLS record fails a handshake and an established connection with the same code.
+  const mayHaveWritten = system.code === "ERR_SSL_WRONG_VERSION_NUMBER" && !request.readOnly;
+  if (neverConnected(system) || (advice && !mayHaveWritten)) {
     const detail = `connect to ${url}: ${reason}${advice && `: ${advice}`}`;
     return errorOf({ status: 0, code: "unreachable", detail }, { cause, permanent: advice !== "" });
   }
   const hint = !IS_NODE && cause instanceof TypeError ? ": if the node is running, check its --cors-origins" : "";
-  const detail = `no response from ${url}: ${reason}${hint}`;
+  const detail = `no response from ${url}: ${reason}${advice && `: ${advice}`}${hint}`;
   const outcome = request.readOnly ? undefined : "unknown";
   return errorOf({ status: 0, code: "no_answer", detail, outcome }, { cause });
 }

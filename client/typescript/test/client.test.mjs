@@ -132,6 +132,7 @@ virtual("only a failure to connect proves that nothing was sent", async () => {
     [{ code: "EHOSTUNREACH", syscall: "read" }, "unknown"],
     [{ code: "ECONNRESET", host: "a" }, "not_applied"], // during the TLS handshake
     [{ code: "ECONNRESET", syscall: "read" }, "unknown"],
+    [{ code: "ERR_SSL_WRONG_VERSION_NUMBER" }, "unknown"], // a proxy may have broken an established connection
     [undefined, "unknown"],
   ]) {
     await assert.rejects(scripted([failure(cause)]).db.put("b", "k", 1), { outcome });
