@@ -46,7 +46,9 @@ func TestMessagesOfABadHour(t *testing.T) {
 
 		log := a.s.log.tail(simLogLines)
 		anyID := regexp.MustCompile(strings.Join(slices.Compact(slices.Sorted(slices.Values(ids))), "|"))
-		intended := regexp.MustCompile(`"(node_)?id": ?"\w+"|rondo_\w+_info\{.*|msg="node is up".*`)
+		// A node that has started empty may be dialed before gossip has told either side the other's name.
+		const refusedHandshake = `node \S+ refuses node [^"]*`
+		intended := regexp.MustCompile(`"(node_)?id": ?"\w+"|rondo_\w+_info\{.*|msg="node is up".*|` + refusedHandshake)
 		for line := range strings.Lines(strings.Join(append(shown, log), "\n")) {
 			assert.NotRegexp(t, anyID, intended.ReplaceAllString(line, ""))
 		}
