@@ -59,7 +59,7 @@ type Config struct {
 	NodeName func(ring.NodeID) string // display name for logs and errors
 	Rand     *rand.Rand               // owned by the Repairer after New
 	Now      func() time.Time         // wall clock, for hybrid timestamps
-	Load     pacing.Load              // client load, to which background work yields
+	Throttle pacing.Throttle          // makes all background work yield to client requests
 
 	Interval      time.Duration // between exchanges with the same peer; default 10 s
 	ScrubInterval time.Duration // period in which all data is scrubbed once; default 24 h

@@ -93,9 +93,9 @@ func (r *Repairer) evictHandedOver(ctx context.Context, layout *ring.Layout) err
 	}
 
 	total := 0
-	pacer := r.config.Load.NewTimeSlicer(false) // freeing disk space is not urgent
+	task := r.config.Throttle.Begin(pacing.Maintenance)
 	for _, group := range groups {
-		deleted, err := r.deleteGroup(ctx, layout, group, pacer)
+		deleted, err := r.deleteGroup(ctx, layout, group, task)
 		if err != nil {
 			return err
 		}
@@ -122,7 +122,7 @@ func (r *Repairer) handedOverGroups() []ring.ReplicaGroup {
 }
 
 // deleteGroup deletes all objects of an evicting group in small batches, and returns their number.
-func (r *Repairer) deleteGroup(ctx context.Context, layout *ring.Layout, group ring.ReplicaGroup, pacer *pacing.TimeSlicer) (int, error) {
+func (r *Repairer) deleteGroup(ctx context.Context, layout *ring.Layout, group ring.ReplicaGroup, task *pacing.Task) (int, error) {
 	total := 0
 	for more := true; more; {
 		var deleted int
@@ -131,10 +131,9 @@ func (r *Repairer) deleteGroup(ctx context.Context, layout *ring.Layout, group r
 			return err
 		})
 		total += deleted
-		if err := cmp.Or(err, ctx.Err()); err != nil {
+		if err := cmp.Or(err, task.Yield(ctx)); err != nil {
 			return total, err
 		}
-		pacer.Yield()
 	}
 	return total, nil
 }

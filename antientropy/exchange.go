@@ -91,13 +91,8 @@ func (r *Repairer) exchangeWithPeer(ctx context.Context, peer ring.NodeID, role 
 		peer:     peer,
 		role:     role,
 		window:   listWindow,
-		urgent:   r.recovery.needsSyncWith(peer),
-		pacer:    r.transfer.governor.NewTimeSlicer(role == roleOwner),
 		began:    time.Now(),
 		seq:      r.sequence.Add(1),
-	}
-	if role != roleOwner {
-		x.window = transferListWindow
 	}
 	err = x.run(groups, onProgress)
 	result := x.result(err)
@@ -181,15 +176,15 @@ func (r *Repairer) clearDroppedHintFlags(layout *ring.Layout, peer ring.NodeID, 
 // exchange is the initiator's state during one exchange. Only one goroutine uses it.
 type exchange struct {
 	*Repairer
-	ctx    context.Context
-	peer   ring.NodeID
-	role   exchangeRole
-	layout *ring.Layout // the exchange fails if the ring version changes
-	began  time.Time
-	seq    uint64             // Repairer.sequence when the exchange began
-	urgent bool               // this node needs the exchange to resume serving, so it is throttled less
-	pacer  *pacing.TimeSlicer // yields to client requests between merges
-	window int                // maximum number of leaves plus digests in one lists request
+	ctx      context.Context
+	peer     ring.NodeID
+	role     exchangeRole
+	layout   *ring.Layout // the exchange fails if the ring version changes
+	began    time.Time
+	seq      uint64          // Repairer.sequence when the exchange began
+	priority pacing.Priority // of this node's work; see choosePriority
+	task     *pacing.Task    // throttles the work since the last wait; see resumeWork
+	window   int             // maximum number of leaves plus digests in one lists request
 
 	groups   []groupProgress
 	progress api.RepairProgress
@@ -230,6 +225,8 @@ func (x *exchange) run(groups []ring.ReplicaGroup, onProgress func(api.RepairPro
 	if err := x.selectGroups(groups); err != nil {
 		return err
 	}
+	x.priority = x.choosePriority()
+	x.resumeWork()
 	if err := x.compareRoots(groups == nil); err != nil {
 		return err
 	}
@@ -241,11 +238,7 @@ func (x *exchange) run(groups []ring.ReplicaGroup, onProgress func(api.RepairPro
 		if onProgress != nil {
 			onProgress(x.progress)
 		}
-		start := time.Now()
 		if err := x.sendNextRequest(); err != nil {
-			return err
-		}
-		if err := x.throttle(time.Since(start)); err != nil {
 			return err
 		}
 	}

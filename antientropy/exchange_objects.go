@@ -166,7 +166,9 @@ func (x *exchange) mergeReceived(local *leafRange, objects []message.Object) (ma
 	group := &x.groups[local.groupIndex]
 	peerDigests := make(map[ring.Key]uint64, len(objects))
 	for _, object := range objects {
-		x.pacer.Yield()
+		if err := x.task.Yield(x.ctx); err != nil {
+			return nil, err
+		}
 		x.chargeReceived(object)
 		digest := ring.Digest(object.Data)
 		err := x.config.Store.Merge(object.Key, object.Data)
@@ -244,11 +246,7 @@ func (x *exchange) queueCollectedRemoval(entry pushEntry) error {
 // reservePushBytes accounts for a new entry in the next push request. If the entry does not fit, the
 // queued request is sent first. An entry above the size limit therefore gets a request of its own.
 func (x *exchange) reservePushBytes(size int) error {
-	limit := maxMessageBytes
-	if x.role != roleOwner {
-		limit = transferMessageBytes
-	}
-	if x.pushBytes > 0 && x.pushBytes+size > limit {
+	if x.pushBytes > 0 && x.pushBytes+size > maxMessageBytes {
 		if err := x.sendPush(); err != nil {
 			return err
 		}
@@ -260,16 +258,9 @@ func (x *exchange) reservePushBytes(size int) error {
 // sendPush sends the queued push request, and records the outcome of each entry.
 func (x *exchange) sendPush() error {
 	request := x.push
-	size := x.pushBytes
 	x.push = pushRequest{}
 	x.pushBytes = 0
 
-	if x.role != roleOwner {
-		if err := x.transfer.governor.WaitToTransfer(x.ctx); err != nil {
-			return err
-		}
-		x.transfer.governor.RecordTransfer(size)
-	}
 	var err error
 	request.objects, err = x.offerIfRemoved(request.objects)
 	if err != nil || len(request.objects)+len(request.forget) == 0 {

@@ -18,11 +18,6 @@ const (
 	// listWindow is the maximum number of leaves plus digests in one lists request.
 	listWindow = 2048
 
-	// Ring change transfers use smaller messages, because client requests can be delayed for as long
-	// as one message takes to read, send and merge.
-	transferListWindow   = 96
-	transferMessageBytes = 64 << 10
-
 	// minTransferBudget is the fewest bytes that a transfer requests at a time, however low the
 	// operator's rate limit is.
 	minTransferBudget = 4 << 10
@@ -32,6 +27,11 @@ const (
 // all requests are idempotent.
 func callPeer[Request, Response any](x *exchange, method rpc.RingMethod[Request, Response], request Request) (Response, error) {
 	var none Response
+	if err := x.task.Yield(x.ctx); err != nil {
+		return none, err
+	}
+	defer x.resumeWork()
+
 	for attempt := 1; ; attempt++ {
 		if err := x.checkRingVersion(); err != nil {
 			return none, fmt.Errorf("the ring changed during the exchange: %w", err)
@@ -58,16 +58,20 @@ func (x *exchange) checkRingVersion() error {
 	return message.CheckRingVersion(x.config.Membership.Layout(), x.layout.Version())
 }
 
-// throttle sleeps after a request that took the given time. The higher the latency of client requests
-// is, the longer it sleeps. Ring change transfers are throttled by transferState.governor instead.
-func (x *exchange) throttle(elapsed time.Duration) error {
-	if x.role != roleOwner {
-		return x.ctx.Err()
+// resumeWork must be called after waiting for the peer or the rate limit, so that the throttle does not
+// count that time as work. The peer throttles its own work.
+func (x *exchange) resumeWork() { x.task = x.config.Throttle.Begin(x.priority) }
+
+// choosePriority returns the highest priority of the exchange's groups.
+func (x *exchange) choosePriority() pacing.Priority {
+	if x.role == roleOwner {
+		return pacing.Repair
 	}
-	if x.urgent {
-		elapsed /= 2
+	priority := pacing.Rebalancing
+	for _, group := range x.groups {
+		priority = max(priority, syncPriority(x.layout, group.ReplicaGroup, x.self))
 	}
-	return x.config.Load.Yield(x.ctx, elapsed)
+	return priority
 }
 
 // responseBudget returns how many bytes of objects the peer may return in one lists response.
@@ -76,38 +80,38 @@ func (x *exchange) responseBudget() int {
 	case roleFormerOwner:
 		return 0 // a handover is one-way
 	case rolePendingOwner:
-		return max(x.transfer.rateLimit.BytesAllowedIn(time.Second/8, transferMessageBytes), minTransferBudget)
+		return max(x.transfer.rateLimit.BytesAllowedIn(time.Second/8, maxMessageBytes), minTransferBudget)
 	}
 	return maxMessageBytes
 }
 
-// waitForRateLimit blocks a pending owner until both the operator's rate limit and the governor allow
-// it to receive more data. Other roles never wait.
+// waitForRateLimit blocks a pending owner until the operator's rate limit allows it to receive more
+// data. Other roles never wait.
 func (x *exchange) waitForRateLimit() error {
 	if x.role != rolePendingOwner {
 		return nil
 	}
 	for {
-		wait := max(x.transfer.rateLimit.PauseNeeded(), x.transfer.governor.PauseNeeded())
+		wait := x.transfer.rateLimit.PauseNeeded()
 		if wait == 0 {
 			return nil
 		}
 		if err := pacing.Sleep(x.ctx, wait); err != nil {
 			return err
 		}
+		x.resumeWork()
 		if err := x.checkRingVersion(); err != nil {
 			return err
 		}
 	}
 }
 
-// chargeReceived counts an object that a pending owner has received against the transfer limits.
+// chargeReceived counts an object that a pending owner has received against the rate limit.
 func (x *exchange) chargeReceived(object message.Object) {
 	if x.role != rolePendingOwner {
 		return
 	}
 	size := objectSize(object.Key, object.Data)
 	x.transfer.rateLimit.RecordTransfer(size)
-	x.transfer.governor.RecordTransfer(size)
 	x.transfer.progress.addBytes(size)
 }

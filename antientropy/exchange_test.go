@@ -230,10 +230,7 @@ func TestExchangeOfACrowdedLeaf(t *testing.T) {
 				nodes[(i+1)%2].write(k, "concurrent")
 			}
 		}
-		x := &exchange{
-			Repairer: a.Repairer, ctx: t.Context(), peer: b.id, window: window,
-			pacer: a.config.Load.NewTimeSlicer(true),
-		}
+		x := &exchange{Repairer: a.Repairer, ctx: t.Context(), peer: b.id, window: window}
 		require.NoError(t, x.run(nil, nil))
 		bad := unequal(exchanged{x.result(nil), 0})
 		require.Empty(t, bad, "unequal")

@@ -1,9 +1,11 @@
 package antientropy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -150,8 +152,14 @@ const reasonPostponed = "postponed"
 
 // postponeExcessGroups limits how many differing groups one transfer handles, so that a ring change
 // completes groups at a steady rate. A transfer compares many more roots than that, because most
-// groups are already equal, or empty because no bucket uses their replica count.
+// groups are already equal, or empty because no bucket uses their replica count. Groups that have lost
+// an owner go first.
 func (x *exchange) postponeExcessGroups() {
+	priorityOf := func(root nodeRef) pacing.Priority {
+		return syncPriority(x.layout, x.groups[root.groupIndex].ReplicaGroup, x.self)
+	}
+	slices.SortStableFunc(x.nodes, func(a, b nodeRef) int { return cmp.Compare(priorityOf(b), priorityOf(a)) })
+
 	limit := max(groupsPerTransfer, len(x.groups)/groupsPerTransfer)
 	keep := min(limit, len(x.nodes))
 	for _, root := range x.nodes[keep:] {

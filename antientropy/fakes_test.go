@@ -172,10 +172,7 @@ func (c *Config) rest() {
 		c.Rand = rand.New(rand.NewPCG(1, 1))
 	}
 	c.Logger, c.AllAcked = slog.New(slog.DiscardHandler), func(uint64) bool { return false }
-	c.Load = pacing.Load{
-		Pressure: func() float64 { return 1 }, Served: func() (uint64, uint64) { return 0, 0 },
-		Flushing: func() bool { return false },
-	}
+	c.Throttle = pacing.Throttle{Pressure: func() float64 { return 1 }}
 }
 
 // run starts the Repairers, and returns a function that stops them.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/cluster/topology"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -39,7 +40,7 @@ func (r *Repairer) EstimateGroupSizes(ctx context.Context) ([]topology.GroupSize
 	stride := max(1, ceilDiv(len(groups), sampleLeaves))
 	sizes := make([]topology.GroupSize, len(groups))
 	var totalsByReplicaCount [ring.MaxReplicas + 1]sampleTotals
-	pacer := r.config.Load.NewTimeSlicer(false)
+	task := r.config.Throttle.Begin(pacing.Rebalancing) // plans and progress reports wait for it
 	for i := 0; i < len(groups); i += stride {
 		leaves := leavesByGroup[i]
 		if len(leaves) > 0 {
@@ -54,10 +55,9 @@ func (r *Repairer) EstimateGroupSizes(ctx context.Context) ([]topology.GroupSize
 			totals.objects += float64(sizes[i].Objects)
 			totals.bytes += float64(sizes[i].Bytes)
 		}
-		if err := ctx.Err(); err != nil {
+		if err := task.Yield(ctx); err != nil {
 			return nil, fmt.Errorf("estimate group sizes: %w", err)
 		}
-		pacer.Yield()
 	}
 
 	// Extrapolate the skipped groups from the sampled ones with the same replica count.

@@ -97,25 +97,11 @@ func TestEstimateGroupSizesCancelAndDamage(t *testing.T) {
 	assert.Zero(t, got.Objects)
 }
 
-// slowStore takes 50 microseconds for each object.
-type slowStore struct{ Store }
-
-func (s slowStore) ReadLeaves(g ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
-	n := 0
-	out, err := s.Store.ReadLeaves(g, leaves,
-		func(at int, k ring.Key, o []byte, digest uint64) bool {
-			n++
-			return yield(at, k, o, digest)
-		})
-	time.Sleep(time.Duration(n) * 50 * time.Microsecond)
-	return out, err
-}
-
 // The planner of a ring change waits five seconds for size estimates, which must be enough for a
 // busy node with much data.
 func TestEstimateGroupSizesIsFast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newNodes(t, 256, 1, func(c *Config) { c.Load.Pressure = func() float64 { return 1 } })[0]
+		a := newNodes(t, 256, 1, func(c *Config) { c.Throttle.Pressure = func() float64 { return 100 } })[0]
 		for i := range 20_000 {
 			a.write(testKey(i), "v")
 		}

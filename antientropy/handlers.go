@@ -155,10 +155,14 @@ func (r *Repairer) handleLists(ctx context.Context, from ring.NodeID, layout *ri
 		store:       r.config.Store,
 		bytesLeft:   request.budget,
 		sendObjects: !isHandover,
-		pacer:       r.transfer.governor.NewTimeSlicer(layout.Phase() == ring.Stable && !isHandover),
 	}
 	leavesPerPartition := ring.Leaves / layout.Partitions()
 	response := listsResponse{requested: request.items}
+	priority := pacing.Rebalancing
+	for _, item := range request.items {
+		priority = max(priority, syncPriority(layout, item.group, from))
+	}
+	task := r.config.Throttle.Begin(priority)
 
 	for remaining := request.items; len(remaining) > 0; {
 		batch := nextLeafBatch(remaining)
@@ -170,11 +174,11 @@ func (r *Repairer) handleLists(ctx context.Context, from ring.NodeID, layout *ri
 				return listsResponse{}, invalidRequest(fmt.Sprintf("leaf %d: %s", item.leaf, notSharedReason(item.group)))
 			}
 		}
-		if err := ctx.Err(); err != nil {
-			return listsResponse{}, err
-		}
 
 		diffs := differ.diff(batch)
+		if err := task.Yield(ctx); err != nil {
+			return listsResponse{}, err
+		}
 		if slices.ContainsFunc(diffs, func(diff itemDiff) bool { return diff.damaged }) {
 			r.scrub.requestEarlyScrub(batch[0].group.Partition)
 		}
@@ -209,7 +213,6 @@ func nextLeafBatch(items []listItem) []listItem {
 // leafDiffer computes the differences for one lists response.
 type leafDiffer struct {
 	store       Trees
-	pacer       *pacing.TimeSlicer
 	sendObjects bool // if false, only report which objects this node wants
 	bytesLeft   int  // remaining budget for objects
 	sentAny     bool // the first object is sent even if it exceeds the budget
@@ -234,7 +237,6 @@ func (d *leafDiffer) diff(items []listItem) []itemDiff {
 	previousItem := -1
 	var previousToken uint64
 	compareObject := func(i int, key ring.Key, object []byte, digest uint64) bool {
-		d.pacer.Yield()
 		if key.Token < items[i].from || key.Token > items[i].to {
 			return true // keep reading: the leaf hash can only be verified after a complete read
 		}
@@ -284,22 +286,28 @@ func (d *leafDiffer) diff(items []listItem) []itemDiff {
 // handlePush merges the initiator's objects, and removes those that the initiator has proved to be
 // garbage collected. Merged objects are on disk before the response is sent.
 func (r *Repairer) handlePush(ctx context.Context, from ring.NodeID, layout *ring.Layout, request pushRequest) (pushResponse, error) {
+	groupOf := func(entry pushEntry) ring.ReplicaGroup {
+		return ring.ReplicaGroup{Partition: layout.Partition(entry.key.Token), N: entry.n}
+	}
 	checkAccess := func(entry pushEntry, required peerAccess) error {
-		group := ring.ReplicaGroup{Partition: layout.Partition(entry.key.Token), N: entry.n}
+		group := groupOf(entry)
 		if initiatorAccess(layout, group, r.self, from) < required {
 			return errors.New(notSharedReason(group))
 		}
 		return nil
 	}
 	response := newPushResponse(&request)
-	pacer := r.transfer.governor.NewTimeSlicer(layout.Phase() == ring.Stable && layout.IsMember(from))
+	priority := pacing.Rebalancing
+	for _, entry := range request.objects {
+		priority = max(priority, syncPriority(layout, groupOf(entry), from))
+	}
+	task := r.config.Throttle.Begin(priority)
 
 	mergedAny := false
 	for i, entry := range request.objects {
-		if err := ctx.Err(); err != nil {
+		if err := task.Yield(ctx); err != nil {
 			return pushResponse{}, err
 		}
-		pacer.Yield()
 		if err := checkAccess(entry, accessHandover); err != nil {
 			response.fail(&response.objects[i], err)
 			continue

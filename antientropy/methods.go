@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
@@ -68,7 +67,7 @@ func (r *Repairer) registerHandlers(mux *rpc.Mux) {
 	layout := r.config.Membership.Layout
 	rootsMethod.Handle(mux, layout, withSlot(r.handlerSlots, r.handleRoots))
 	nodesMethod.Handle(mux, layout, withSlot(r.handlerSlots, r.handleNodes))
-	listsMethod.Handle(mux, layout, r.withBackpressure(withSlot(r.handlerSlots, r.handleLists)))
+	listsMethod.Handle(mux, layout, withSlot(r.handlerSlots, r.handleLists))
 	pushMethod.Handle(mux, layout, withSlot(r.handlerSlots, r.handlePush))
 	timestampsMethod.Handle(mux, layout, withSlot(r.handlerSlots, r.handleTimestamps))
 	offerMethod.Handle(mux, layout, withSlot(r.handlerSlots, r.handleOffer))
@@ -85,22 +84,5 @@ func withSlot[Request, Response any](slots chan struct{}, handler rpc.RingHandle
 		}
 		defer func() { <-slots }()
 		return handler(ctx, from, layout, request)
-	}
-}
-
-// withBackpressure delays responses to pending owners while client requests are slow, because they cannot
-// see this node's client load. The handler has released its slot by then, so no other request waits.
-func (r *Repairer) withBackpressure(handler rpc.RingHandler[listsRequest, listsResponse]) rpc.RingHandler[listsRequest, listsResponse] {
-	return func(ctx context.Context, from ring.NodeID, layout *ring.Layout, request listsRequest) (listsResponse, error) {
-		response, err := handler(ctx, from, layout, request)
-
-		// A pending owner is recognized by its small byte budget. Exchanges between owners are not throttled
-		// during a ring change, because a recovering owner needs them to serve reads again.
-		isTransfer := layout.Phase() != ring.Stable && request.budget <= transferMessageBytes
-		if err != nil || !isTransfer {
-			return response, err
-		}
-		r.transfer.governor.RecordTransfer(len(wire.Marshal(nil, &response)))
-		return response, r.transfer.governor.WaitToTransfer(ctx)
 	}
 }

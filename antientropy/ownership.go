@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -97,6 +98,20 @@ func mustCatchUp(layout *ring.Layout, group ring.ReplicaGroup, id ring.NodeID) b
 // groups of hidden buckets can shrink while they hold keys.
 func keepsShrinkingGroup(layout *ring.Layout, group ring.ReplicaGroup, id ring.NodeID) bool {
 	return len(layout.RegionsShrunkBelow(group.N)) > 0 && staysOwner(layout, group, id)
+}
+
+// syncPriority returns the priority of an exchange of a group that the given node has initiated. It
+// restores lost redundancy if that node is an owner, which may have missed writes, or if an owner is lost.
+func syncPriority(layout *ring.Layout, group ring.ReplicaGroup, initiator ring.NodeID) pacing.Priority {
+	if isOwner(layout, group, initiator) || hasLostOwner(layout, group) {
+		return pacing.Repair
+	}
+	return pacing.Rebalancing
+}
+
+// hasLostOwner reports whether the current ring change removes a dead owner of a group.
+func hasLostOwner(layout *ring.Layout, group ring.ReplicaGroup) bool {
+	return slices.ContainsFunc(layout.LostMembers(), func(id ring.NodeID) bool { return isOwner(layout, group, id) })
 }
 
 // changeStartVersion returns the oldest ring version whose exchanges count for the current ring

@@ -60,7 +60,6 @@ func New(config Config) *Repairer {
 	}
 	r.recovery = newRecovery(&r.config, &r.sequence, &r.schedule, &r.peerSyncs)
 	r.catchUp = newCatchUp(&r.config, &r.sequence, &r.schedule)
-	r.transfer.governor = r.config.Load.NewGovernor()
 
 	r.hints = handoff.New(handoff.Config{
 		Store:              config.Store,
@@ -69,7 +68,7 @@ func New(config Config) *Repairer {
 		Buckets:            config.Buckets,
 		NodeName:           config.NodeName,
 		Logger:             config.Logger,
-		Load:               &r.config.Load,
+		Throttle:           config.Throttle,
 		Sync:               r.fsync,
 		MustOffer:          r.mustOfferHints,
 		Offer:              r.offerHints,
@@ -84,7 +83,7 @@ func New(config Config) *Repairer {
 		RecoveryLock: &r.recovery.mu,
 		NodeName:     config.NodeName,
 		Logger:       config.Logger,
-		Load:         &r.config.Load,
+		Throttle:     config.Throttle,
 		Now:          config.Now,
 		Interval:     config.GCInterval,
 		Disabled:     config.NoGC,

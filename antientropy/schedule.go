@@ -270,8 +270,8 @@ func (r *Repairer) concurrencyLimit(role exchangeRole) int {
 	switch {
 	case role == roleOwner && r.RecoveringPartitions() > 0:
 		return 1 // parallel exchanges would fetch the same lost objects from several peers
-	case role != roleOwner && r.config.Load.Pressure() > 0:
-		return 1 // this node is serving client requests
+	case role != roleOwner && r.config.Throttle.Pressure() > 0:
+		return 1 // each exchange would get the guaranteed share, while this node serves client requests
 	}
 	return maxExchanges
 }

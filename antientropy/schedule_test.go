@@ -452,31 +452,6 @@ func TestHandleRefuses(t *testing.T) {
 	}
 }
 
-// Exchanges slow down as client latency rises, but only if they transfer data.
-func TestPressureSlowsExchanges(t *testing.T) {
-	took := map[float64]time.Duration{}
-	for _, pressure := range []float64{1, 3} {
-		synctest.Test(t, func(t *testing.T) {
-			nodes := newNodes(t, 16, 3, func(c *Config) {
-				c.Load.Pressure = func() float64 { return pressure }
-			})
-			nodes[0].network.fault = func(ring.NodeID, ring.NodeID, []byte) (time.Duration, bool,
-				error,
-			) {
-				return 10 * time.Millisecond, false, nil
-			}
-			for i := range 3000 {
-				nodes[0].write(testKey(i), strings.Repeat("x", 1000))
-			}
-			start := time.Now()
-			mustExchange(t, nodes[0], nodes[1])
-			took[pressure] = time.Since(start)
-		})
-	}
-	assert.GreaterOrEqual(t, took[3], 2*took[1])
-	assert.LessOrEqual(t, took[3], 3*took[1]+10*time.Millisecond)
-}
-
 // timeToRepair writes to one of two nodes, and returns how long the other one lacks it.
 func timeToRepair(a, b *testNode, key ring.Key) time.Duration {
 	a.write(key, "changed")

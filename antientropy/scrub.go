@@ -14,15 +14,12 @@ import (
 // Each partition gets an equal time slot of Config.ScrubInterval. It is read in one pass at the start
 // of its slot, and the scrubber is idle for the rest.
 const (
-	// minScrubRate is the lowest read rate while client latency is normal, in bytes per second.
+	// minScrubRate is the lowest limit on the read rate, in bytes per second.
 	minScrubRate = 4 << 20
 
 	// scrubHeadroom is how many times faster than necessary the largest partition is read, which
 	// leaves time to slow down under load.
 	scrubHeadroom = 4
-
-	// maxScrubSlowdown is the largest factor by which client load reduces the read rate.
-	maxScrubSlowdown = 8
 
 	// scrubIdleWait is how long the scrubber waits when there are no partitions to scrub.
 	scrubIdleWait = 10 * time.Second
@@ -128,16 +125,23 @@ func (r *Repairer) partitionsToScrub() []int {
 // suspect. It reports whether it read the whole partition.
 func (r *Repairer) scrubPartition(ctx context.Context, partition int, slot time.Duration) bool {
 	bytesPerSecond := float64(suspectScrubRate)
+	priority := pacing.Repair
 	if slot > 0 {
+		priority = pacing.Maintenance
 		bytesPerSecond = max(minScrubRate, scrubHeadroom*float64(r.scrub.largestBytes)/slot.Seconds())
 	}
 	start := time.Now()
+	resumed := start
 	var bytesRead int64
 	throttle := func(bytes int) error {
+		if err := r.config.Throttle.Pause(ctx, priority, time.Since(resumed)); err != nil {
+			return err
+		}
 		bytesRead += int64(bytes)
-		slowdown := min(max(r.config.Load.Pressure(), 1), maxScrubSlowdown)
-		targetElapsed := time.Duration(float64(bytesRead) / bytesPerSecond * float64(time.Second) * slowdown)
-		return pacing.Sleep(ctx, targetElapsed-time.Since(start))
+		targetElapsed := time.Duration(float64(bytesRead) / bytesPerSecond * float64(time.Second))
+		err := pacing.Sleep(ctx, targetElapsed-time.Since(start))
+		resumed = time.Now()
+		return err
 	}
 
 	result, err := r.config.Store.Scrub(partition, throttle)

@@ -19,16 +19,18 @@ import (
 
 // fakeVerifier replaces Scrub.
 type fakeVerifier struct {
-	mu    sync.Mutex
-	walks []int // partitions, in order
-	bytes int   // in each
-	found func(partition int) (storage.ScrubResult, error)
-	took  []time.Duration
+	mu       sync.Mutex
+	walks    []int         // partitions, in order
+	bytes    int           // in each
+	readTime time.Duration // for 64 KiB
+	found    func(partition int) (storage.ScrubResult, error)
+	took     []time.Duration
 }
 
 func (w *fakeVerifier) verify(partition int, pace func(int) error) (storage.ScrubResult, error) {
 	start := time.Now()
 	for read := 0; read < w.bytes; read += 64 << 10 {
+		time.Sleep(w.readTime)
 		if err := pace(64 << 10); err != nil {
 			return storage.ScrubResult{}, err
 		}
@@ -99,23 +101,21 @@ func TestScrubFinishesWithinInterval(t *testing.T) {
 	})
 }
 
-// Scrubbing slows down under client load.
+// While client requests are slow, scrubbing uses the disk a tenth of the time.
 func TestScrubYieldsToClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, 64, 3, func(c *Config) {
 			verifying(c)
-			c.Load.Pressure = func() float64 { return 3 }
+			c.Throttle.Pressure = func() float64 { return 100 }
 		})
 		a := nodes[0]
-		w := &fakeVerifier{bytes: 8 << 20}
+		w := &fakeVerifier{bytes: 8 << 20, readTime: 5 * time.Millisecond}
 		a.store.OnScrub = w.verify
 		stop := run(t, a)
 		time.Sleep(10 * time.Minute)
 		stop()
 		for _, took := range w.took {
-			if took < 5900*time.Millisecond {
-				t.Errorf("a walk took %v, want 6 s", took)
-			}
+			assert.Equal(t, 10*128*w.readTime, took, "time for a partition")
 		}
 		assert.GreaterOrEqual(t, len(w.took), 8, "walks")
 	})

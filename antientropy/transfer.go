@@ -41,7 +41,6 @@ const (
 //     evictLeftovers.
 type transferState struct {
 	rateLimit pacing.RateLimiter // the operator's limit on received bytes per second
-	governor  *pacing.Governor   // slows transfers down when client latency rises
 	progress  transferProgress
 
 	syncedVersion  atomic.Uint64 // see Repairer.Synced
@@ -152,9 +151,6 @@ func (r *Repairer) resetTransferForLayout(layout *ring.Layout) {
 	transfer.allAcked = false
 	transfer.ackedSeq = 0
 	transfer.lastLog = time.Now()
-	if isNewChange {
-		transfer.governor.Reset()
-	}
 
 	groups := len(transfer.moves)
 	transfer.progress.update(func(status *topology.TransferStatus) {
@@ -333,7 +329,7 @@ func (r *Repairer) updateTransferProgress(ctx context.Context, layout *ring.Layo
 	case !done && time.Since(transfer.lastLog) >= progressLogInterval:
 		transfer.lastLog = time.Now()
 		r.config.Logger.Info("data transfer in progress", "ring", layout.Version(), "steps", len(transfer.moves),
-			"remaining", len(unfinished), "bytes", r.TransferStatus().Bytes, "allowed_per_s", transfer.governor.BytesPerSecond(), "blocked_by", blocker)
+			"remaining", len(unfinished), "bytes", r.TransferStatus().Bytes, "blocked_by", blocker)
 	}
 }
 

@@ -49,7 +49,7 @@ func TestExchangesContinueDuringTransfer(t *testing.T) {
 // finish. This applies only without client load, which limits transfers to one source at a time.
 func TestTransferResumesWithReturningSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, _ := newCluster(t, 64, 4, 3, func(c *Config) { c.Load.Pressure = func() float64 { return 0 } })
+		nodes, _ := newCluster(t, 64, 4, 3, func(c *Config) { c.Throttle.Pressure = func() float64 { return 0 } })
 		d, away := nodes[3], nodes[1]
 		for i := range 1000 {
 			writeTo(t, nodes, testKey(i), strings.Repeat("x", 1000), all)

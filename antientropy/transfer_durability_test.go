@@ -2,7 +2,6 @@ package antientropy
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rondodb/rondo/internal/test/rpctest"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
@@ -90,39 +88,4 @@ func TestLeftoversAreOnTheDisksOfTheirOwners(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A former owner's requests are as small as those of a pending owner, because the owners are also
-// serving clients.
-func TestHandoverUsesSmallMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		nodes, _ := newCluster(t, 4, 4, 3, nil)
-		d := nodes[3]
-		for i := range 2000 {
-			d.write(testKey(i), strings.Repeat("x", 500))
-		}
-		var largest, most int
-		nodes[0].network.fault = func(_, _ ring.NodeID, m []byte) (time.Duration, bool, error) {
-			nodes[0].network.mu.Lock()
-			defer nodes[0].network.mu.Unlock()
-			largest = max(largest, len(m))
-			if rpc.IDOf(m) == rpc.RepairLists {
-				lists, err := rpctest.Decode(m[1:], listsRequest{})
-				if err != nil {
-					return 0, false, err
-				}
-				n := len(lists.items)
-				for _, it := range lists.items {
-					n += len(it.digests)
-				}
-				most = max(most, n)
-			}
-			return 0, false, nil
-		}
-		stop := run(t, d)
-		defer stop()
-		retired(t, 120, d)
-		assert.LessOrEqual(t, largest, transferMessageBytes+1000, "bytes in a message")
-		assert.LessOrEqual(t, most, 2*transferListWindow, "leaves and objects in a message")
-	})
 }

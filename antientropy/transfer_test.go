@@ -469,6 +469,7 @@ func TestTwoSourcesLoseDataAtOnce(t *testing.T) {
 				groupResult: groupResult{ReplicaGroup: d.incomingMoves(l)[group].group}, needsRecovery: true,
 			}},
 		}
+		x.resumeWork()
 		require.NoError(t, x.fetchGCTimestamps())
 		return x.groups[0].Error
 	}

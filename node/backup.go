@@ -97,21 +97,20 @@ func (in *instance) buildJobs() error {
 		Logger:    in.log,
 		Now:       in.config.machine.now,
 		Client:    func() *client.Client { return in.api.LocalClient() },
-		Pace:      jobPacer(in.coordinator.LatencyPressure, in.pauses.IsPaused),
+		Pace:      jobPacer(in.throttle(), in.pauses.IsPaused),
 		OnEnded:   in.history.RecordJob,
 	}))
 	return nil
 }
 
 // jobPacer returns the function with which jobs yield to slow client requests. While writes are paused
-// it does not wait, because that would prolong their outage up to a hundredfold.
-func jobPacer(pressure func() float64, isPaused func() bool) func(context.Context, time.Duration) error {
-	load := &pacing.Load{Pressure: pressure}
+// it does not wait, because that would prolong their outage up to tenfold.
+func jobPacer(throttle pacing.Throttle, isPaused func() bool) func(context.Context, time.Duration) error {
 	return func(ctx context.Context, took time.Duration) error {
 		if isPaused() {
 			return ctx.Err()
 		}
-		return load.Yield(ctx, took)
+		return throttle.Pause(ctx, pacing.Maintenance, took)
 	}
 }
 

@@ -281,12 +281,18 @@ func (in *instance) buildProvisioner() {
 	})
 }
 
+// throttle returns the throttle for all background work of this node.
+func (in *instance) throttle() pacing.Throttle {
+	return pacing.Throttle{Pressure: in.coordinator.LatencyPressure}
+}
+
 func (in *instance) buildPurger() {
 	in.purger = purge.New(purge.Config{
 		Store:          in.store,
 		Coordinator:    in.coordinator,
 		Buckets:        in.buckets,
 		Membership:     in.members,
+		Throttle:       in.throttle(),
 		Logger:         in.log,
 		Now:            in.config.machine.now,
 		OnRecovered:    in.history.RecordRecoveredWrites,
@@ -296,19 +302,15 @@ func (in *instance) buildPurger() {
 
 func (in *instance) buildRepairer() {
 	in.repairer = antientropy.New(applyConfigHook(in.config.machine, antientropy.Config{
-		Store:      newRepairStore(in.store),
-		RPC:        in.rpc,
-		Membership: in.members,
-		Buckets:    in.buckets,
-		NodeName:   in.nodeName,
-		Logger:     in.log,
-		Rand:       newRand(),
-		Now:        in.config.machine.now,
-		Load: pacing.Load{
-			Pressure: in.coordinator.LatencyPressure,
-			Served:   in.coordinator.OperationCounts,
-			Flushing: in.store.IsFlushingMemtable,
-		},
+		Store:               newRepairStore(in.store),
+		RPC:                 in.rpc,
+		Membership:          in.members,
+		Buckets:             in.buckets,
+		NodeName:            in.nodeName,
+		Logger:              in.log,
+		Rand:                newRand(),
+		Now:                 in.config.machine.now,
+		Throttle:            in.throttle(),
 		AgreedReplicaCounts: in.agreedReplicaCounts,
 		AllAcked: func(version uint64) bool {
 			return in.topology != nil && in.topology.AllAckedJointVersion(version)

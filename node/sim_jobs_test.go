@@ -532,14 +532,14 @@ func restFor(d time.Duration) func(*jobs.Config) {
 func TestJobsYieldUnlessWritesArePaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rest := func(pressure float64, isPaused bool) time.Duration {
-			pace := jobPacer(func() float64 { return pressure }, func() bool { return isPaused })
+			pace := jobPacer(pacing.Throttle{Pressure: func() float64 { return pressure }}, func() bool { return isPaused })
 			began := time.Now()
 			require.NoError(t, pace(t.Context(), 100*time.Millisecond))
 			return time.Since(began)
 		}
 		assert.Zero(t, rest(1, false))
-		assert.Equal(t, 400*time.Millisecond, rest(5, false))
-		assert.Zero(t, rest(5, true))
+		assert.Equal(t, 300*time.Millisecond, rest(2, false))
+		assert.Zero(t, rest(2, true))
 	})
 }
 

@@ -145,6 +145,3 @@ func (d *database) addEngineStats(stats *Stats) {
 		stats.DiskBytes += size
 	}
 }
-
-// IsFlushingMemtable reports whether a full memtable is being written to disk. It does no I/O.
-func (s *Store) IsFlushingMemtable() bool { return s.db.disk.IsFlushingMemtable() }

@@ -78,10 +78,10 @@ type Config struct {
 	RecoveryLock sync.Locker
 
 	NodeName func(ring.NodeID) string // display name for logs and errors
-	Load     *pacing.Load             // client load, to which garbage collection yields
-	Now      func() time.Time         // wall clock, for hybrid timestamps
-	Interval time.Duration            // between rounds for the same partition
-	Disabled bool                     // keep tombstones forever
+	Throttle pacing.Throttle
+	Now      func() time.Time // wall clock, for hybrid timestamps
+	Interval time.Duration    // between rounds for the same partition
+	Disabled bool             // keep tombstones forever
 
 	// NoExchange means that scheduled anti-entropy is disabled. A round includes an exchange, so writes
 	// alone then cause none.
@@ -192,7 +192,7 @@ func (c *Collector) RunRounds(ctx context.Context) {
 		start := time.Now()
 		r := &round{Collector: c, layout: layout, oldestTombstone: oldest, blocked: blocked}
 		r.run(ctx, batch)
-		if err := c.config.Load.Yield(ctx, time.Since(start)); err != nil {
+		if err := c.config.Throttle.Pause(ctx, pacing.Maintenance, time.Since(start)); err != nil {
 			return
 		}
 	}
@@ -298,7 +298,7 @@ func (c *Collector) dropCollectedInGroup(ctx context.Context, group ring.Replica
 		if err != nil || !more || dropped == 0 {
 			return err
 		}
-		if err := c.config.Load.Yield(ctx, time.Since(start)); err != nil {
+		if err := c.config.Throttle.Pause(ctx, pacing.Maintenance, time.Since(start)); err != nil {
 			return err
 		}
 	}

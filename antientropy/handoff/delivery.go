@@ -50,7 +50,7 @@ type Config struct {
 	Logger     *slog.Logger
 
 	NodeName func(ring.NodeID) string        // display name for logs and errors
-	Load     *pacing.Load                    // client load, to which delivery yields
+	Throttle pacing.Throttle                 // makes sending and receiving yield to client requests
 	Sync     func(ctx context.Context) error // waits until all earlier merges are on disk
 
 	// MustOffer reports whether reference hints and object hints must be delivered through Offer, because

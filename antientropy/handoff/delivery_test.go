@@ -179,7 +179,7 @@ func TestHintsTargetDies(t *testing.T) {
 	})
 }
 
-// A target that becomes slow gets smaller messages, and pauses between them.
+// A busy target always responds slowly. That does not shrink the batches, or it would never catch up.
 func TestHintsSlowTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestCluster(t, 3, nil)
@@ -187,48 +187,51 @@ func TestHintsSlowTarget(t *testing.T) {
 		keys := p.ownedBy(5000, a, b)
 		a.own(b, keys)
 		var sizes []int
-		var busy time.Duration
 		p.meddle = func(m envelope) fault {
-			items := m.hints(t)
-			sizes = append(sizes, len(items))
-			takes := 10 * time.Millisecond
-			if len(sizes) > 20 && len(sizes) <= 40 {
-				takes = 200 * time.Millisecond
-			}
-			busy += takes
-			return fault{takes: takes}
+			sizes = append(sizes, len(m.hints(t)))
+			return fault{takes: time.Duration(len(sizes)) * 20 * time.Millisecond}
 		}
-		began := time.Now()
 		a.deliver(t.Context())
-		took := time.Since(began)
 		b.has(t, keys)
 		assert.Zero(t, a.left())
-		require.GreaterOrEqual(t, len(sizes), 41)
-		assert.Equal(t, initialBatchSize, sizes[0])
-		assert.Greater(t, sizes[19], sizes[0], "sizes %v", sizes)
-		assert.Less(t, sizes[25], sizes[19]/4, "sizes %v", sizes)
-		last := len(sizes) - 2
-		assert.Greater(t, sizes[last], sizes[39], "it has recovered, and sizes do not: %v", sizes)
-		assert.GreaterOrEqual(t, took, busy*3/2, "took %v of which messages took %v: a slow target is to get pauses", took, busy)
+		assert.Equal(t, maxBatchSize, slices.Max(sizes), "sizes %v", sizes)
 	})
 }
 
+// slowStore takes 100 microseconds to read a hint, and as long to merge an object.
+type slowStore struct{ Store }
+
+func (s slowStore) ScanHints(target ring.NodeID, after *ring.Key, yield func(storage.Hint) bool) error {
+	count := 0
+	err := s.Store.ScanHints(target, after, func(hint storage.Hint) bool {
+		count++
+		return yield(hint)
+	})
+	time.Sleep(time.Duration(count) * 100 * time.Microsecond)
+	return err
+}
+
+func (s slowStore) Merge(key ring.Key, object []byte) error {
+	time.Sleep(100 * time.Microsecond)
+	return s.Store.Merge(key, object)
+}
+
+// However slow client requests are on both nodes, delivery keeps half of its speed.
 func TestHintsYieldToClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		took := func(pressure float64) time.Duration {
-			p := newTestCluster(t, 3, func(c *Config) { c.Load.Pressure = func() float64 { return pressure } })
+		timeAt := func(pressure float64) time.Duration {
+			p := newTestCluster(t, 3, func(c *Config) {
+				c.Store = slowStore{c.Store}
+				c.Throttle.Pressure = func() float64 { return pressure }
+			})
 			a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
 			a.own(b, p.ownedBy(2000, a, b))
-			p.meddle = func(envelope) fault { return fault{takes: 10 * time.Millisecond} }
 			began := time.Now()
 			a.deliver(t.Context())
-			if got := a.left(); got != 0 {
-				t.Errorf("hints left: got %d, want 0", got)
-			}
+			assert.Zero(t, a.left(), "hints left")
 			return time.Since(began)
 		}
-		calm, pressed := took(1), took(4)
-		assert.GreaterOrEqual(t, pressed, 3*calm, "took %v while clients wait, %v while they do not", pressed, calm)
+		assert.InDelta(t, 2, float64(timeAt(100))/float64(timeAt(1)), 0.2, "slowdown")
 	})
 }
 

@@ -11,16 +11,15 @@
 //   - A target that no longer owns a key does not receive it. A fallback replica sends the object to
 //     all current owners instead.
 //
-// Delivery is paced in three places. batchSizer adapts the size of batches, and the pause between
-// them, to the target's latency. deliveryPass.deliverAll takes that pause, and then yields to this
-// node's client requests (Config.Load). After a failed pass, the next one for the same target waits
-// for an exponential backoff (targetState).
+// One request per target is in flight at a time, so a slow target gets fewer. The sender and the
+// recipient each throttle their own work while their client requests are slow; see pacing.Throttle. After
+// a failed pass, the next one for the same target waits for an exponential backoff (targetState).
 //
 // # Files
 //
 //   - delivery.go: the Delivery type, which schedules one pass per target, and reports status
 //   - pass.go: one pass over the hints for a target, and the choice of recipients
-//   - batch_size.go: adaptive batch sizes
+//   - batch_size.go: smaller batches after failures
 //   - receive.go: the recipient's side
 //   - messages.go: the wire format
 package handoff

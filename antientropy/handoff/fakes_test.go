@@ -74,7 +74,7 @@ func newTestCluster(t testing.TB, n int, change func(*Config)) *testCluster {
 			Store: g.store, RPC: rpc.NewMux(id, g), Membership: g, Sync: g.syncStore, OnAlreadyCollected: func() {},
 			Buckets:  replicaCountFunc(func(bucket string) int { return g.store.Replicas(bucket) }),
 			NodeName: func(id ring.NodeID) string { return "n" + string(id[31:]) },
-			Load:     &pacing.Load{Pressure: func() float64 { return 1 }},
+			Throttle: pacing.Throttle{Pressure: func() float64 { return 1 }},
 			Logger:   slog.New(slog.DiscardHandler),
 		}
 		if change != nil {

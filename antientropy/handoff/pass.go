@@ -123,6 +123,7 @@ func (p *deliveryPass) deliverAll(ctx context.Context) bool {
 	for p.canContinue(ctx) {
 		start := time.Now()
 		hints, last, more, readErr := p.readBatch(after)
+		worked := time.Since(start)                  // the recipients throttle their own work
 		pause, proceed := p.deliverBatch(ctx, hints) // even after an error, deliver what was read
 		if readErr != nil {
 			p.lastError = fmt.Sprintf("read hints: %v", readErr)
@@ -136,11 +137,10 @@ func (p *deliveryPass) deliverAll(ctx context.Context) bool {
 		}
 		after = last
 
-		elapsed := time.Since(start)
 		if err := pacing.Sleep(ctx, pause); err != nil {
 			return false
 		}
-		if err := p.config.Load.Yield(ctx, elapsed); err != nil {
+		if err := p.config.Throttle.Pause(ctx, pacing.Repair, worked); err != nil {
 			return false
 		}
 	}
@@ -264,10 +264,9 @@ func (p *deliveryPass) deliverBatch(ctx context.Context, hints []*hint) (pause t
 
 	proceed = true
 	for _, id := range slices.Sorted(maps.Keys(byRecipient)) {
-		start := time.Now()
 		err := p.send(ctx, id, byRecipient[id])
 		if id == p.target {
-			pause, proceed = p.adaptBatchSize(len(byRecipient[id]), time.Since(start), err)
+			pause, proceed = p.adaptBatchSize(len(byRecipient[id]), err)
 		}
 	}
 
@@ -279,10 +278,11 @@ func (p *deliveryPass) deliverBatch(ctx context.Context, hints []*hint) (pause t
 
 // adaptBatchSize adjusts the batch size after a request to the target. Its results are those of
 // deliverBatch.
-func (p *deliveryPass) adaptBatchSize(objects int, latency time.Duration, err error) (pause time.Duration, proceed bool) {
+func (p *deliveryPass) adaptBatchSize(objects int, err error) (pause time.Duration, proceed bool) {
 	if err == nil {
 		p.singleFailures = 0
-		return p.state.sizer.recordSuccess(latency), true
+		p.state.sizer.recordSuccess()
+		return 0, true
 	}
 
 	p.state.sizer.recordFailure()

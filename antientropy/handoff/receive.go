@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -25,8 +26,9 @@ func (d *Delivery) handleDelivery(ctx context.Context, _ ring.NodeID, layout *ri
 func (d *Delivery) storeReceivedObjects(ctx context.Context, layout *ring.Layout, objects []message.Object) (response, error) {
 	results := make(response, len(objects))
 	storedAny := false
+	task := d.config.Throttle.Begin(pacing.Repair)
 	for i, object := range objects {
-		if err := ctx.Err(); err != nil {
+		if err := task.Yield(ctx); err != nil {
 			return nil, err // the sender has stopped waiting, and will retry
 		}
 		results[i] = d.receiveObject(layout, object)

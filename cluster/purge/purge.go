@@ -36,6 +36,7 @@ type Config struct {
 	Coordinator *quorum.Coordinator
 	Buckets     *bucket.Registry
 	Membership  Membership
+	Throttle    pacing.Throttle
 	Logger      *slog.Logger
 	Now         func() time.Time // wall clock, which decides whether a value has expired
 
@@ -114,8 +115,7 @@ func hasHadBucketChanges(layout *ring.Layout) bool {
 }
 
 func (p *Purger) purgeOnce(ctx context.Context) error {
-	load := pacing.Load{Pressure: p.config.Coordinator.LatencyPressure}
-	slicer := load.NewTimeSlicer(false)
+	task := p.config.Throttle.Begin(pacing.Maintenance)
 	lastProgress := time.Now()
 	return p.config.Store.PurgeEndedGenerations(ctx, storage.PurgeOptions{
 		Save: func(key ring.Key, object vclock.Object) error {
@@ -127,7 +127,7 @@ func (p *Purger) purgeOnce(ctx context.Context) error {
 			return p.saveRecovered(ctx, key, values, "the bucket was created while this node was unreachable")
 		},
 		Pace: func() {
-			slicer.Yield()
+			_ = task.Yield(ctx) // the store checks ctx
 			if time.Since(lastProgress) >= progressInterval {
 				lastProgress = time.Now()
 				p.config.Logger.Info("deleting the keys of dropped buckets", "remaining", p.config.Store.KeysToPurge())

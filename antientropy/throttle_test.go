@@ -1,0 +1,116 @@
+package antientropy
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/ring"
+)
+
+// timePerObject is how long a slowStore takes to read or merge an object.
+const timePerObject = 50 * time.Microsecond
+
+type slowStore struct{ Store }
+
+func (s slowStore) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
+	count := 0
+	intact, err := s.Store.ReadLeaves(group, leaves, func(leafIndex int, key ring.Key, object []byte, digest uint64) bool {
+		count++
+		return yield(leafIndex, key, object, digest)
+	})
+	time.Sleep(time.Duration(count) * timePerObject)
+	return intact, err
+}
+
+func (s slowStore) Merge(key ring.Key, object []byte) error {
+	time.Sleep(timePerObject)
+	return s.Store.Merge(key, object)
+}
+
+// However slow client requests are on both nodes, a transfer keeps a third of its speed, and one that
+// restores lost redundancy half.
+func TestTransfersKeepTheirShare(t *testing.T) {
+	for _, test := range []struct {
+		name         string
+		wantSlowdown float64
+		transfer     func(t *testing.T, nodes []*testNode)
+	}{
+		{"join", 3, func(t *testing.T, nodes []*testNode) {
+			adopt(t, start(t, nodes[0].Layout(), nil, nodes...), nodes...)
+			nodes[3].advanceAll(t.Context())
+		}},
+		{"replacement", 2, func(t *testing.T, nodes []*testNode) {
+			lost := []ring.NodeID{nodes[2].id}
+			adopt(t, start(t, nodes[0].Layout(), lost, nodes[0], nodes[1], nodes[3]), nodes...)
+			nodes[3].advanceAll(t.Context())
+		}},
+		{"repair by pulling", 2, func(t *testing.T, nodes []*testNode) { mustExchange(t, nodes[1], nodes[0]) }},
+		{"repair by pushing", 2, func(t *testing.T, nodes []*testNode) { mustExchange(t, nodes[0], nodes[1]) }},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			timeAt := func(pressure float64) (took time.Duration) {
+				synctest.Test(t, func(t *testing.T) {
+					nodes, _ := newCluster(t, 4, 4, 3, func(c *Config) {
+						c.Store = slowStore{c.Store}
+						c.Throttle.Pressure = func() float64 { return pressure }
+					})
+					for i := range 1000 {
+						nodes[0].write(testKey(i), "x")
+					}
+					began := time.Now()
+					test.transfer(t, nodes)
+					took = time.Since(began)
+				})
+				return took
+			}
+			usual := timeAt(1)
+			require.NotZero(t, usual, "time of the transfer")
+			assert.InDelta(t, test.wantSlowdown, float64(timeAt(100))/float64(usual), 0.25, "slowdown")
+		})
+	}
+}
+
+// If a ring change both removes a dead node and moves other data, the groups that lack a replica go first.
+func TestGroupsWithLostOwnersAreTransferredFirst(t *testing.T) {
+	nodes, _ := newCluster(t, 512, 7, 6, nil)
+	source := nodes[0]
+	dead := nodes[5]
+	joining := nodes[6]
+	members := membersOf(append(slices.Clone(nodes[:5]), joining)...)
+	members[5].Weight = 10
+	layout, err := source.Layout().BeginChange(members, []ring.NodeID{dead.id})
+	require.NoError(t, err)
+	adopt(t, layout, nodes...)
+
+	var groups []ring.ReplicaGroup
+	for i := range 3000 {
+		key := testKey(i)
+		group := ring.ReplicaGroup{Partition: layout.Partition(key.Token), N: 3}
+		if isOwner(layout, group, source.id) && isGainingGroup(layout, group, joining.id) {
+			source.write(key, "x")
+			groups = append(groups, group)
+		}
+	}
+	result, err := joining.exchangeWithPeer(t.Context(), source.id, rolePendingOwner, groups, nil)
+	require.NoError(t, err)
+
+	var degradedPostponed, healthyPostponed, healthyTransferred int
+	for _, group := range result.Groups {
+		isDegraded := isOwner(layout, group.ReplicaGroup, dead.id)
+		switch {
+		case isDegraded && !group.Equal:
+			degradedPostponed++
+		case !isDegraded && group.Equal:
+			healthyTransferred++
+		case !isDegraded:
+			healthyPostponed++
+		}
+	}
+	require.NotZero(t, healthyPostponed, "the test needs more groups than one exchange transfers")
+	assert.Zero(t, min(degradedPostponed, healthyTransferred), "%d groups with all replicas went before %d with a lost one", healthyTransferred, degradedPostponed)
+}
