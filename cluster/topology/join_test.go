@@ -514,6 +514,15 @@ func TestProgress(t *testing.T) {
 	}))
 }
 
+func TestSlowestNodeDecidesTheTimeLeft(t *testing.T) {
+	p := api.RingProgress{BytesDone: 200, Rate: 100, Nodes: []api.NodeProgress{
+		{ID: "fast", Health: api.MemberAlive, ReplicaGroups: 2, ReplicaGroupsLeft: 1, Received: 180, Rate: 90},
+		{ID: "slow", Health: api.MemberAlive, ReplicaGroups: 2, ReplicaGroupsLeft: 1, Received: 20, Rate: 10},
+	}}
+	estimateTotals(&p, map[ring.NodeID]int64{"fast": 220, "slow": 220})
+	assert.Equal(t, ptr(20.0), p.RemainingS)
+}
+
 // The remaining time of a change is unknown while a participant is dead.
 func TestTimeLeft(t *testing.T) {
 	transferring := api.NodeProgress{

@@ -184,6 +184,12 @@ func estimateTotals(p *api.RingProgress, expectedBytes map[ring.NodeID]int64) {
 		p.RemainingS = new(float64)
 	case p.Rate > 0 && p.BytesTotal > p.BytesDone:
 		seconds := float64(p.BytesTotal-p.BytesDone) / p.Rate
+		for _, n := range p.Nodes {
+			if n.Rate > 0 {
+				// The nodes that finish early do not speed up the slowest.
+				seconds = max(seconds, float64(n.Expected-n.Received)/n.Rate)
+			}
+		}
 		p.RemainingS = &seconds
 	}
 }
