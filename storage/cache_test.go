@@ -28,6 +28,17 @@ func TestCacheSizes(t *testing.T) {
 	}
 }
 
+// The keys that a ring change brings do not enter the cache, which must still forget that they were absent.
+func TestTransferredKeysAreNotCached(t *testing.T) {
+	s := mustOpen(t, Config{Dir: t.TempDir()})
+	defer mustClose(t, s)
+	wantValues(t, s, testKey(1))
+
+	require.NoError(t, s.Objects.Merge(testKey(1), object(1, 1, "transferred")))
+	assert.Zero(t, s.Stats().CacheEntries)
+	wantValues(t, s, testKey(1), "transferred")
+}
+
 // The smallest cache fills up long before all keys are written. Every read is correct, and memory
 // stays within the limit.
 func TestSmallCache(t *testing.T) {

@@ -33,6 +33,7 @@ type keyWrite struct {
 	shared *sharedBatch  // the batch of WriteAll that this write belongs to, or nil
 
 	skipOnChange bool // do not call Objects.onChange
+	isRepair     bool // no client has asked for the write
 }
 
 // oldDigest returns the digest of the stored object, or 0 if there is none.
@@ -79,6 +80,7 @@ func (o *Objects) newKeyWrite(key ring.Key) *keyWrite {
 	w.dataKey = record.AppendDataKey(w.dataKey[:0], key)
 	w.indexChanges = nil
 	w.skipOnChange = false
+	w.isRepair = false
 	return w
 }
 
@@ -246,9 +248,13 @@ func (o *Objects) applyInMemory(c stagedChange) {
 		state.setLeafHash(ring.Leaf(w.key.Token), c.newLeafHash)
 	}
 
-	if c.value == nil {
+	switch {
+	case c.value == nil:
 		o.db.cache.Set(w.key.Token, w.dataKey, absentValue)
-	} else {
+	case w.isRepair && len(w.oldValue) == 0:
+		// A ring change brings whole partitions, which would push the frequently read keys out of the cache.
+		o.db.cache.Delete(w.key.Token, w.dataKey)
+	default:
 		o.db.cache.Set(w.key.Token, w.dataKey, c.value)
 	}
 	stripe := o.db.stripeOf(w.key)

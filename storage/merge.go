@@ -70,7 +70,8 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 		return false, err
 	}
 	group := w.group
-	w.skipOnChange = source != fromClient && !o.recovery.CountsInReadQuorum(group)
+	w.isRepair = source != fromClient
+	w.skipOnChange = w.isRepair && !o.recovery.CountsInReadQuorum(group)
 	more, objectsMissing, err := o.mergeLocked(w, object, source)
 	o.endWrite(w)
 
