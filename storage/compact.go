@@ -99,11 +99,17 @@ func (d *DiskSpace) runReclaimLoop() {
 	}
 }
 
-// shouldPauseCompaction reports whether manual compactions must pause because clients have filled a
-// memtable since a journal offset. goleveldb then compacts automatically, and clients would have to
-// wait. If space is low, manual compactions take priority.
+// hasHeavyWrites reports whether a manual compaction could stall writes, given the journal offset of one
+// reclaimInterval ago. It rewrites all of levels 0 and 1, which can take a busy node half a minute, and writes
+// wait if they fill a memtable meanwhile.
+func (d *database) hasHeavyWrites(offset int64) bool {
+	return d.disk.JournalOffset()-offset > int64(d.writeBuffer)/8
+}
+
+// shouldPauseCompaction reports whether manual compactions must pause because of the writes since a
+// journal offset. goleveldb then compacts automatically. If space is low, manual compactions take priority.
 func (d *DiskSpace) shouldPauseCompaction(offset int64) bool {
-	return d.db.memtableFilledSince(offset) && !d.volume.isLow()
+	return d.db.hasHeavyWrites(offset) && !d.volume.isLow()
 }
 
 // reclaimPartitions compacts runs of partitions of which a quarter is garbage, or a sixteenth if space

@@ -69,9 +69,7 @@ func (d *DiskSpace) compactSlowRange(offset int64) error {
 	if delay == 0 || deletions-d.indexCompactions.deletions < minIndexDeletions {
 		return nil
 	}
-	// Writes wait if they fill a memtable during a manual compaction, so they must be far from that.
-	written := d.db.disk.JournalOffset()
-	if written-offset > int64(d.db.writeBuffer)/8 || d.volume.isLow() {
+	if d.db.hasHeavyWrites(offset) || d.volume.isLow() {
 		return nil
 	}
 
@@ -85,7 +83,7 @@ func (d *DiskSpace) compactSlowRange(offset int64) error {
 	}
 	cost := d.db.disk.JournalBytes() + upperLevelBytes(&before) + sizes.Sum()
 	paysBack := delay*(paybackTime/reclaimInterval) >= time.Duration(cost)*compactionTimePerByte
-	withinBudget := d.indexCompactions.bytesWritten+cost <= maxIndexAmplification*written
+	withinBudget := d.indexCompactions.bytesWritten+cost <= maxIndexAmplification*d.db.disk.JournalOffset()
 	if !paysBack || !withinBudget {
 		return nil
 	}

@@ -73,6 +73,42 @@ func TestSpaceIsReclaimed(t *testing.T) {
 	}
 }
 
+// At a quarter of a memtable per interval, a manual compaction of twenty seconds would stall the writes. It
+// waits until they have calmed down.
+func TestReclaimingWaitsForHeavyWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 300
+		s := mustOpen(t, small(t, memdisk.New()))
+		s.db.background.Wait() // a lock that it waits for would stop the clock
+		rng := rand.NewChaCha8([32]byte{})
+		for i := range keys {
+			mustPut(t, s, testKey(i), noise(rng, 5000))
+		}
+		time.Sleep(10*reclaimInterval + reclaimInterval/2)
+		garbage := func() (bytes int64) {
+			for i := range s.space.garbage {
+				bytes += s.space.garbage[i].Load()
+			}
+			return bytes
+		}
+
+		for i := range keys {
+			update(t, s, testKey(i), vclock.Sibling{Tombstone: true})
+		}
+		deleted := garbage()
+		for i := range 5 {
+			mustPut(t, s, testKey(keys+i), noise(rng, s.db.writeBuffer/4))
+			time.Sleep(reclaimInterval)
+		}
+		assert.Greater(t, garbage(), deleted/2, "garbage during the writes")
+
+		time.Sleep(10 * reclaimInterval)
+		assert.Less(t, garbage(), deleted/2, "garbage after the writes")
+		mustClose(t, s)
+		time.Sleep(2 * time.Second)
+	})
+}
+
 // Continuous writes do not keep a manual compaction from ending. goleveldb would compact nothing
 // else meanwhile, and tables of other ranges would pile up.
 func TestManualCompactionEndsUnderLoad(t *testing.T) {
