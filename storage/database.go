@@ -42,7 +42,6 @@ type database struct {
 
 	scans     scanCache
 	slowScans slowScans
-	pacer     compactionPacer
 
 	// cache holds stored values by database key, and is never older than the database. A writer
 	// holds the key's stripe while it updates the database, the cache and the stripe's generation,

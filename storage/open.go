@@ -143,7 +143,6 @@ func (s *Store) tryOpen(handles int) (err error) {
 	if s.cfg.stagger {
 		staggerCompactions(options, rand.IntN)
 	}
-	s.db.pacer.init(options)
 	lookupConfig := lookup.Config{
 		Disk:        s.db.disk,
 		KeySpace:    record.SpaceData,
@@ -209,7 +208,6 @@ func (s *Store) openFiles() error {
 		s.backend = files
 	}
 	s.db.disk = disk.New(backend, s.db.reportFailure, s.db.checkRoomForCompaction)
-	s.db.disk.SlowCompactionsWhile(s.db.mayCompactSlowly)
 	return nil
 }
 

@@ -90,7 +90,6 @@ func (d *DiskSpace) monitor() {
 		case <-d.db.closing:
 			return
 		case <-ticker.C:
-			d.db.updateCompactionPace()
 		case <-d.db.disk.Rotated:
 		}
 

@@ -40,12 +40,11 @@ type Disk struct {
 	Rotated    chan struct{}   // signals each new journal; signals are coalesced
 	Unreadable chan *ReadError // receives a failed read; others are dropped while it is full
 
-	report           func(error)        // see New
-	allowCompaction  func(int64) error  // see New
-	onEdit           func(ManifestEdit) // see OnManifestEdit
-	mayCompactSlowly func() bool        // see SlowCompactionsWhile
-	syncDir          func() error
-	commit           groupCommit
+	report          func(error)        // see New
+	allowCompaction func(int64) error  // see New
+	onEdit          func(ManifestEdit) // see OnManifestEdit
+	syncDir         func() error
+	commit          groupCommit
 
 	// These are set before the database is opened.
 	zeroUnreadable bool                       // see TreatUnreadableAsCorrupt
@@ -87,7 +86,6 @@ func New(files storage.Storage, report func(error), allowCompaction func(bytes i
 		Unreadable:       make(chan *ReadError, 1),
 		report:           report,
 		allowCompaction:  allowCompaction,
-		mayCompactSlowly: func() bool { return false },
 		syncDir:          func() error { return nil },
 		commit:           newGroupCommit(),
 		journalLimits:    map[storage.FileDesc]int64{},
@@ -161,7 +159,7 @@ func (d *Disk) Create(fd storage.FileDesc) (storage.Writer, error) {
 	}
 
 	// While the store is serving, a table is written either by a memtable flush or by a compaction.
-	isCompaction := fd.Type == storage.TypeTable && d.serving.Load() && !d.IsFlushingMemtable()
+	isCompaction := fd.Type == storage.TypeTable && d.serving.Load() && !d.isFlushingMemtable()
 	if isCompaction {
 		if err := d.allowCompaction(spaceCheckBytes); err != nil {
 			return nil, err
@@ -307,9 +305,9 @@ func (d *Disk) JournalBytes() int64 {
 	return total
 }
 
-// IsFlushingMemtable reports whether a memtable is being flushed. Until that ends, its journal
+// isFlushingMemtable reports whether a memtable is being flushed. Until that ends, its journal
 // exists beside the current one.
-func (d *Disk) IsFlushingMemtable() bool {
+func (d *Disk) isFlushingMemtable() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.journalSizes) > 1

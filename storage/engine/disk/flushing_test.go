@@ -23,7 +23,7 @@ func TestFlushing(t *testing.T) {
 		} else if err := d.Remove(storage.FileDesc{Type: storage.TypeJournal, Num: 1}); err != nil {
 			t.Fatal(err)
 		}
-		if got := d.IsFlushingMemtable(); got != want {
+		if got := d.isFlushingMemtable(); got != want {
 			t.Errorf("step %d: %v, want %v", i, got, want)
 		}
 	}

@@ -17,9 +17,6 @@ const (
 	// tableWorkSlice is how long a table writer works before it pauses for as long.
 	tableWorkSlice = 250 * time.Microsecond
 
-	// slowPauseFactor is how many times longer a slow compaction pauses; see Disk.SlowCompactionsWhile.
-	slowPauseFactor = 4
-
 	// maxTablePause limits the pause, because the work may have included waiting for the disk.
 	maxTablePause = 2 * time.Millisecond
 
@@ -73,11 +70,6 @@ func (t *tableFile) Write(p []byte) (int, error) {
 	return t.buffer.Write(p)
 }
 
-// SlowCompactionsWhile makes compactions pause for longer while allowed returns true, which it must not
-// if writes may be waiting for one. allowed must not block. SlowCompactionsWhile must be called before
-// the database is opened.
-func (d *Disk) SlowCompactionsWhile(allowed func() bool) { d.mayCompactSlowly = allowed }
-
 // pace yields or pauses before n bytes are written.
 func (t *tableFile) pace(n int) {
 	t.bytesSinceYield += n
@@ -103,19 +95,12 @@ func (t *tableFile) pauseAfter(worked time.Duration, finishedWrites int64) time.
 	if !t.disk.serving.Load() {
 		return 0
 	}
-	pause := min(worked, maxTablePause)
-
-	// A flush cannot begin until the compaction has finished its current table.
-	if t.disk.mayCompactSlowly() && !t.disk.IsFlushingMemtable() {
-		return slowPauseFactor * pause
-	}
-
 	active := t.disk.activeWrites.Load()
 	writeIsStuck := active > 0 && finishedWrites == t.finishedWrites
 	if active > maxWritesWhilePausing || writeIsStuck {
 		return 0
 	}
-	return pause
+	return min(worked, maxTablePause)
 }
 
 func (t *tableFile) Sync() error {

@@ -18,14 +18,12 @@ func (sink) Write(p []byte) (int, error) { return len(p), nil }
 // write is stuck.
 func TestTablesAreWrittenInPieces(t *testing.T) {
 	for _, test := range []struct {
-		what     string
-		serving  bool
-		slow     bool
-		flushing bool
-		writing  int64 // now
-		arrived  int64 // writes, since the last piece
-		want     time.Duration
-		worked   time.Duration
+		what    string
+		serving bool
+		writing int64 // now
+		arrived int64 // writes, since the last piece
+		want    time.Duration
+		worked  time.Duration
 	}{
 		{what: "nobody writes", serving: true, worked: time.Millisecond, want: time.Millisecond},
 		{what: "a long piece", serving: true, worked: time.Second, want: maxTablePause},
@@ -33,19 +31,11 @@ func TestTablesAreWrittenInPieces(t *testing.T) {
 		{what: "writes arrive", serving: true, writing: maxWritesWhilePausing, arrived: 1, worked: time.Millisecond, want: time.Millisecond},
 		{what: "many writes", serving: true, writing: maxWritesWhilePausing + 1, arrived: 1, worked: time.Millisecond},
 		{what: "a write is stuck", serving: true, writing: 1, worked: time.Millisecond},
-		{what: "slow", serving: true, slow: true, writing: 5, worked: time.Millisecond, want: slowPauseFactor * time.Millisecond},
-		{what: "slow, but a flush waits", serving: true, slow: true, flushing: true, worked: time.Millisecond, want: time.Millisecond},
-		{what: "slow, but a write waits for a flush", serving: true, slow: true, flushing: true, writing: 1, worked: time.Millisecond},
-		{what: "slow, but closing", slow: true, worked: time.Millisecond},
 		{what: "not open", worked: time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := testDisk(nil)
 			d.serving.Store(test.serving)
-			d.SlowCompactionsWhile(func() bool { return test.slow })
-			if test.flushing {
-				d.journalSizes = map[int64]int64{1: 0, 2: 0}
-			}
 			f := newTableFile(sink{}, d, storage.FileDesc{Type: storage.TypeTable, Num: 1}, false)
 			d.activeWrites.Store(test.writing)
 			d.finishedWrites.Store(test.arrived)
