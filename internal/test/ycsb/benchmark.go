@@ -70,8 +70,11 @@ func describeSetting(opts options) (setting, error) {
 		Duration: opts.duration.String(),
 	}
 	systems := opts.systems
-	if opts.selects(largeParts...) {
+	switch {
+	case opts.selects(largeParts...):
 		systems = largeSystems
+	case !opts.selects(smallParts...):
+		systems = []string{systemRondo}
 	}
 	for _, system := range systems {
 		if system != systemEtcd {

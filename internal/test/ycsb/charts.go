@@ -70,6 +70,9 @@ func writeCharts(dir string, r results) error {
 	if r.Kill != nil {
 		builders[partKill] = func() (chart, error) { return killChart(r.Kill.Runs) }
 	}
+	if r.Recovery != nil {
+		builders[partRecovery] = func() (chart, error) { return recoveryChart(r.Recovery) }
+	}
 	for name, build := range builders {
 		c, err := build()
 		if err != nil {

@@ -11,6 +11,7 @@
 //   - main.go: flags
 //   - benchmark.go: the rounds with the small data set, and what each measures
 //   - large.go, batches.go, container.go, page_cache.go: the parts with the large data set
+//   - recovery.go, recovery_report.go: ring changes and catching up, under load
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
 //   - cluster.go, rondo.go, etcd.go: the systems and their bindings
 //   - usage.go: CPU time, memory and profiles
@@ -65,6 +66,9 @@ Parts with -large-records, which are loaded once:
   small-cache    uniform reads with a cache of 128 MiB
   container      peak memory in containers of 1 GiB, during a backup; needs Docker
 
+Part with -large-records, on a cluster of its own:
+  recovery       the time of each of -events under each of -loads
+
 Flags:
 `
 
@@ -77,13 +81,14 @@ const (
 	partTail       = "tail"
 	partSmallCache = "small-cache"
 	partContainer  = "container"
+	partRecovery   = "recovery"
 )
 
 // The parts by their data set, in the order in which they run.
 var (
 	smallParts = []string{partThroughput, partLatency, partKill}
 	largeParts = []string{partLarge, partTail, partSmallCache, partContainer}
-	allParts   = slices.Concat(smallParts, largeParts)
+	allParts   = slices.Concat(smallParts, largeParts, []string{partRecovery})
 )
 
 // options holds the flags.
@@ -102,6 +107,10 @@ type options struct {
 	writeDuration time.Duration
 	tailDuration  time.Duration
 	pin           bool
+
+	events       []string
+	loads        []string
+	awayDuration time.Duration
 
 	rondoBinary string
 	etcdBinary  string
@@ -182,6 +191,15 @@ func measure(ctx context.Context, opts options) error {
 			return err
 		}
 	}
+	if opts.selects(partRecovery) {
+		measured, err := measureRecovery(ctx, opts, setting)
+		if err != nil {
+			return fmt.Errorf("part %s: %w", partRecovery, err)
+		}
+		if err := report(measured); err != nil {
+			return err
+		}
+	}
 	if !opts.selects(largeParts...) {
 		return nil
 	}
@@ -199,6 +217,9 @@ func parseFlags(args []string) (options, error) {
 	systems := flags.String("systems", "rondo,linearizable,etcd", "systems to measure with -records; linearizable is Rondo with a linearizable bucket, and http is Rondo without pipelining")
 	workloads := flags.String("workloads", "load,a,b,c,d,e,f", "workloads of the throughput part; uniform is C with uniform keys")
 	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
+	events := flags.String("events", strings.Join(allEvents, ","), "events of the recovery part; the removal undoes the join, so they need each other")
+	loads := flags.String("loads", strings.Join(allLoads, ","), "client loads of the recovery part; half is half of the highest rate")
+	flags.DurationVar(&opts.awayDuration, "away-duration", time.Minute, "how long a node is down before it catches up, in the recovery part")
 	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB in the small data set")
 	flags.IntVar(&opts.threads, "threads", 64, "client threads")
@@ -225,8 +246,8 @@ func parseFlags(args []string) (options, error) {
 		return opts, errors.New("-rounds, -large-rounds and -threads must be at least 1")
 	case min(opts.records, opts.largeRecords) < 100:
 		return opts, errors.New("-records and -large-records must be at least 100")
-	case min(opts.duration, opts.writeDuration, opts.tailDuration) < time.Second:
-		return opts, errors.New("-duration, -write-duration and -tail-duration must be at least 1s")
+	case min(opts.duration, opts.writeDuration, opts.tailDuration, opts.awayDuration) < time.Second:
+		return opts, errors.New("-duration, -write-duration, -tail-duration and -away-duration must be at least 1s")
 	case opts.save && opts.profileDir != "":
 		return opts, errors.New("profiling slows the systems down, so -profiles cannot be combined with -save")
 	}
@@ -241,6 +262,14 @@ func parseFlags(args []string) (options, error) {
 		return opts, err
 	}
 	opts.workloads, err = parseSelection("-workloads", *workloads, workloadNames())
+	if err != nil {
+		return opts, err
+	}
+	opts.events, err = parseSelection("-events", *events, allEvents)
+	if err != nil {
+		return opts, err
+	}
+	opts.loads, err = parseSelection("-loads", *loads, allLoads)
 	if err != nil {
 		return opts, err
 	}
@@ -260,11 +289,14 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 		"workloads":      {partThroughput},
 		"rates":          {partLatency},
 		"profiles":       {partThroughput, partLarge, partSmallCache, partContainer},
-		"large-records":  largeParts,
+		"large-records":  slices.Concat(largeParts, []string{partRecovery}),
 		"large-rounds":   {partLarge, partSmallCache},
 		"write-duration": {partLarge, partTail, partContainer},
 		"tail-duration":  {partTail},
-		"pin":            {partLarge, partTail, partSmallCache},
+		"pin":            {partLarge, partTail, partSmallCache, partRecovery},
+		"events":         {partRecovery},
+		"loads":          {partRecovery},
+		"away-duration":  {partRecovery},
 	}
 	var errs []error
 	flags.Visit(func(f *flag.Flag) {
@@ -281,6 +313,9 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 	}
 	if slices.Equal(opts.systems, []string{systemEtcd}) && slices.Equal(opts.workloads, []string{workloadE.name}) {
 		errs = append(errs, errors.New("go-ycsb's binding for etcd cannot run workload E; select another system or workload"))
+	}
+	if slices.Contains(opts.events, eventJoin) != slices.Contains(opts.events, eventRemoval) {
+		errs = append(errs, errors.New("the removal undoes the join; select both -events, or neither"))
 	}
 	return errors.Join(errs...)
 }

@@ -32,6 +32,8 @@ type results struct {
 	Tail       *part[tailRun]       `json:"tail,omitempty"`
 	SmallCache *part[throughputRun] `json:"small_cache,omitempty"`
 	Container  *part[containerRun]  `json:"container,omitempty"`
+
+	Recovery *part[recoveryRun] `json:"recovery,omitempty"`
 }
 
 // part holds the runs of one invocation, in the order of their rounds. It is always replaced as a
@@ -147,6 +149,7 @@ func publish(docsDir string, measured results) error {
 	saved.Tail = cmp.Or(measured.Tail, saved.Tail)
 	saved.SmallCache = cmp.Or(measured.SmallCache, saved.SmallCache)
 	saved.Container = cmp.Or(measured.Container, saved.Container)
+	saved.Recovery = cmp.Or(measured.Recovery, saved.Recovery)
 	if saved == (results{}) {
 		return fmt.Errorf("%s has no results; measure them with -save", filepath.Join(docsDir, resultsFile))
 	}

@@ -54,6 +54,9 @@ func (r results) sections() []section {
 	if r.Container != nil {
 		sections = append(sections, section{partContainer, containerTable(r.Container.Runs) + "\n" + r.Container.Setting.sentence()})
 	}
+	if r.Recovery != nil {
+		sections = append(sections, section{partRecovery, recoveryTables(r.Recovery.Runs) + "\n" + r.Recovery.Setting.sentence()})
+	}
 	return sections
 }
 
@@ -71,7 +74,7 @@ func (s setting) sentence() string {
 		text += fmt.Sprintf("Workload A is a single run of %s.\n", s.WriteDuration)
 	}
 	if s.Pinned {
-		text += "The data files of both databases were pinned in the page cache.\n"
+		text += "The data files were pinned in the page cache.\n"
 	}
 	return text
 }
