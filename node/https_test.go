@@ -104,7 +104,7 @@ func TestCACertificateMatchesLoggedChecksum(t *testing.T) {
 			a.do("wait 5s")
 			body := a.ok("n1", "GET", "ca.pem", "").Body
 			assert.Equal(t, len(lines), strings.Count(body, "BEGIN CERTIFICATE"))
-			assert.Contains(t, a.s.log.tail(simLogLines), fmt.Sprintf("ca_sha256=%x", sha256.Sum256([]byte(body))))
+			assert.Contains(t, a.s.log.String(), fmt.Sprintf("ca_sha256=%x", sha256.Sum256([]byte(body))))
 		}
 	})
 }

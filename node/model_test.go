@@ -419,6 +419,7 @@ func (r *modelRun) failf(format string, args ...any) {
 
 func (r *modelRun) notef(format string, args ...any) {
 	r.history = append(r.history, fmt.Sprintf("%8.3fs %.300s", time.Since(r.s.began).Seconds(), fmt.Sprintf(format, args...)))
+	r.s.logEvent(format, args...)
 }
 
 func (r *modelRun) do(line string) {

@@ -43,6 +43,6 @@ func TestBucketPatchRules(t *testing.T) {
 			assert.Contains(t, a.call("n2", http.MethodPatch, "buckets/b", step.patch, manager...).Body, step.want, step.patch)
 		}
 		a.do("wait 1s")
-		assert.Regexp(t, `user=manager .*"PATCH /v1/buckets".* outcome=ok`, a.s.log.tail(simLogLines))
+		assert.Regexp(t, `user=manager .*"PATCH /v1/buckets".* outcome=ok`, a.s.log.String())
 	})
 }

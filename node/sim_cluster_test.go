@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -176,20 +177,18 @@ type simLog struct {
 	sawAutoRemoval atomic.Bool // a node has logged an automatic removal; the ring forgets it on a rejoin
 }
 
-const simLogLines = 4000
-
 func (l *simLog) Write(b []byte) (int, error) {
 	if bytes.Contains(b, []byte("removing dead members automatically")) {
 		l.sawAutoRemoval.Store(true)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.lines) >= simLogLines {
-		l.lines = slices.Clone(l.lines[simLogLines/2:])
-	}
 	l.lines = append(l.lines, strings.TrimRight(string(b), "\n"))
 	return len(b), nil
 }
+
+// String returns the whole log.
+func (l *simLog) String() string { return l.tail(math.MaxInt) }
 
 func (l *simLog) tail(n int) string {
 	l.mu.Lock()
@@ -208,14 +207,16 @@ func newSimulation(dir string, seed uint64) *simulation {
 	}
 }
 
-// simulated runs a test with a simulation of its own, in virtual time.
-func simulated(t *testing.T, test func(t *testing.T, s *simulation)) {
+// simulated runs a test with a simulation of its own, in virtual time. If the test fails, the
+// simulation's history and log are saved.
+func simulated(outer *testing.T, test func(t *testing.T, s *simulation)) {
 	defer acquireCPU()()
-	dir := simDir(t)
-	synctest.Test(t, func(t *testing.T) {
+	dir := simDir(outer)
+	synctest.Test(outer, func(t *testing.T) {
 		s := newSimulation(dir, 1)
 		defer func() {
 			assert.NoError(t, s.close())
+			keepIfFailed(outer, s.files())
 			time.Sleep(simLinger)
 		}()
 		test(t, s)

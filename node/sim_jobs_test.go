@@ -307,7 +307,7 @@ func TestJobLeaseIsNotAChangeOfSettings(t *testing.T) {
 		j.fill("k")
 		j.start("n1", "backups", "")
 		time.Sleep(5 * time.Second)
-		countChanges := func() int { return strings.Count(j.s.log.tail(10_000), "adopted new cluster settings") }
+		countChanges := func() int { return strings.Count(j.s.log.String(), "adopted new cluster settings") }
 		before := countChanges()
 		time.Sleep(30 * time.Second)
 		assert.Equal(t, before, countChanges())

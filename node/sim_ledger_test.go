@@ -160,6 +160,7 @@ func (s *simulation) readAndWrite(c *client.Client, through *simHost, key *ledge
 		s.withClusterLocked(func() { s.recordReceipt(&write, through, written.Receipt) })
 	}
 	key.writes = append(key.writes, write)
+	s.logEvent("%s/%s: %v", key.bucket, key.name, write)
 }
 
 // recordReceipt records which nodes have synced a write. The caller holds s.busy.

@@ -73,6 +73,7 @@ func (a *apiTest) otherSimulation() (other *apiTest, end func()) {
 		a.s.onClose[position] = func() {}
 		transport.CloseIdleConnections()
 		assert.NoError(a.t, s.close())
+		keepIfFailed(a.t, s.files())
 	}
 	a.s.onClose = append(a.s.onClose, end)
 	return &apiTest{t: a.t, s: s, http: &http.Client{Transport: transport, Timeout: a.http.Timeout}}, end

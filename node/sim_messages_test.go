@@ -44,7 +44,7 @@ func TestMessagesOfABadHour(t *testing.T) {
 		observe("wipe n3 for 1s", "wait 15s")
 		observe("wait 1m", "settled n1 n2 n3")
 
-		log := a.s.log.tail(simLogLines)
+		log := a.s.log.String()
 		anyID := regexp.MustCompile(strings.Join(slices.Compact(slices.Sorted(slices.Values(ids))), "|"))
 		// A node that has started empty may be dialed before gossip has told either side the other's name.
 		const refusedHandshake = `node \S+ refuses node [^"]*`
@@ -60,9 +60,9 @@ func TestMessagesOfABadHour(t *testing.T) {
 
 func TestPlannedRestartDoesNotWarnOfRemoval(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "drain n3", "wait 2m"}, func(t *testing.T, a *apiTest) {
-		assert.NotContains(t, a.s.log.tail(simLogLines), "removed automatically")
+		assert.NotContains(t, a.s.log.String(), "removed automatically")
 		a.do("wait 5m")
-		assert.Contains(t, a.s.log.tail(simLogLines), "removed automatically")
+		assert.Contains(t, a.s.log.String(), "removed automatically")
 	})
 }
 

@@ -111,7 +111,7 @@ func TestProvisioningKeepsLaterChanges(t *testing.T) {
 		assert.Contains(t, configured, "pages", "a bucket that the second file lacks")
 		for _, bucket := range []string{"orders", "sessions", "carts"} {
 			assert.NotContains(t, configured, bucket)
-			assert.Regexp(t, "stays as it is.* bucket="+bucket, a.s.log.tail(simLogLines))
+			assert.Regexp(t, "stays as it is.* bucket="+bucket, a.s.log.String())
 		}
 	})
 }

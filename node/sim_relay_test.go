@@ -69,7 +69,7 @@ func TestRelayActsAsTheCaller(t *testing.T) {
 		}
 		a.call("n1", http.MethodPost, "node?node=n2", `{"accept_loss":"none"}`, operator...)
 		a.do("wait 1s")
-		log := a.s.log.tail(simLogLines)
+		log := a.s.log.String()
 		assert.Regexp(t, `node=n1 .*user=operator .*"POST /v1/hints\?node=n2".* outcome=ok`, log)
 		assert.Regexp(t, `node=n2 .*user=operator .*"POST /v1/hints".* outcome=ok`, log)
 		assert.Regexp(t, `node=n1 .*"POST /v1/node\?node=n2".* outcome=invalid_argument`, log)

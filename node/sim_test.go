@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/artifacts"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/race"
 )
@@ -40,7 +42,8 @@ type simRun struct {
 	err      error    // why the script was aborted
 	problems []string
 	result   *verify.Result // nil if the script checks no history
-	log      string
+	log      string         // the last lines
+	files    artifacts.Files
 	virtual  time.Duration
 	seen     eventCounts
 }
@@ -82,17 +85,31 @@ func acquireCPU() (end func()) {
 	return func() { <-simulating }
 }
 
-// runScript runs a script in a bubble of its own.
+// runScript runs a script in a bubble of its own. If the test fails, the run's history and log are saved.
 func runScript(t *testing.T, seed uint64, script []string) *simRun {
+	t.Helper()
+	r := tryScript(t, seed, script)
+	keepIfFailed(t, r.files)
+	return r
+}
+
+// tryScript is runScript without saving anything, unless the simulation hangs.
+func tryScript(t *testing.T, seed uint64, script []string) *simRun {
 	t.Helper()
 	defer acquireCPU()()
 	dir := simDir(t)
+	var running atomic.Pointer[simulation]
 	stuck := time.AfterFunc(simLimit, func() { // in real time, outside of the bubble
 		stacks := make([]byte, 1<<20)
 		stacks = stacks[:runtime.Stack(stacks, true)]
 		fmt.Fprintf(os.Stderr, "the simulation of seed %d has not ended after %v:\n%s\n\n%s\n",
 			seed,
 			simLimit, strings.Join(script, "\n"), stacks)
+		if saved, err := running.Load().files().Save(t.Name()); err != nil {
+			fmt.Fprintln(os.Stderr, "save the history and the log:", err)
+		} else {
+			fmt.Fprintln(os.Stderr, "the whole history and log are in", saved)
+		}
 		os.Exit(1)
 	})
 	defer stuck.Stop()
@@ -100,6 +117,7 @@ func runScript(t *testing.T, seed uint64, script []string) *simRun {
 	synctest.Test(t, func(*testing.T) {
 		began := time.Now()
 		s := newSimulation(dir, seed)
+		running.Store(s)
 		for _, line := range script {
 			out, err := s.run(line)
 			r.outputs = append(r.outputs, out)
@@ -113,6 +131,8 @@ func runScript(t *testing.T, seed uint64, script []string) *simRun {
 		time.Sleep(simLinger)
 		r.problems, r.result, r.log, r.virtual = s.problems, s.result, s.log.tail(200),
 			time.Since(began)
+		r.files = s.files()
+		r.files["script.txt"] = artifacts.Text(strings.Join(script, "\n") + "\n")
 	})
 	return r
 }
@@ -136,7 +156,7 @@ func shrink(t *testing.T, seed uint64, script []string, kind string, budget time
 			if time.Now().After(deadline) {
 				return nil
 			}
-			if r := runScript(t, seed, candidate); r.failure() != "" && r.kind() == kind {
+			if r := tryScript(t, seed, candidate); r.failure() != "" && r.kind() == kind {
 				return r
 			}
 		}
@@ -175,6 +195,9 @@ func explain(t *testing.T, seed uint64, script []string, r *simRun) string {
 	if *shorten {
 		short, again := shrink(t, seed, script, r.kind(), 90*time.Second)
 		if again != nil {
+			for name, write := range again.files {
+				r.files["shortest-"+name] = write
+			}
 			r = again
 			fmt.Fprintf(&b, "\nthe shortest script that still fails so:\n  %s\n", strings.Join(short, "\n  "))
 		}
@@ -237,7 +260,7 @@ func TestSimulation(t *testing.T) {
 						return
 					}
 					script := simPlan(seed)
-					r := runScript(t, seed, script)
+					r := tryScript(t, seed, script) // only the seeds that fail are kept
 					mu.Lock()
 					virtual += r.virtual
 					seen.add(r.seen)
@@ -257,6 +280,7 @@ func TestSimulation(t *testing.T) {
 					mu.Unlock()
 					if r.failure() != "" {
 						t.Error(explain(t, seed, script, r))
+						r.files.SaveIfFailed(t)
 					}
 				}
 			})

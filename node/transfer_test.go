@@ -58,6 +58,7 @@ func startTarget(t *testing.T, first *simulation, nodes int, setup ...func(*simu
 	}
 	first.onClose = append(first.onClose, func() {
 		assert.NoError(t, target.close())
+		keepIfFailed(t, target.files())
 	})
 	require.NoError(t, target.start(nodes, 0))
 	return target

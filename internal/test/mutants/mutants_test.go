@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/artifacts"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -92,7 +93,8 @@ func TestMutants(t *testing.T) {
 				run.Args = append(run.Args, "-shrink=false") // only the failure matters here
 			}
 			run.Dir = filepath.Join(root, m.where)
-			run.Env = append(os.Environ(), variable+"="+m.name)
+			// The failure is expected, so its history and log are not kept.
+			run.Env = append(os.Environ(), variable+"="+m.name, artifacts.Variable+"="+t.TempDir())
 			out, err := run.CombinedOutput()
 			require.Error(t, err, "%s does not find this bug:\n%s", m.test, out)
 			if !bytes.Contains(out, []byte("--- FAIL: "+m.test)) {
