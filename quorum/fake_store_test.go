@@ -52,6 +52,8 @@ type memStore struct {
 	syncs      atomic.Int64
 	background sync.WaitGroup
 
+	beforeScan func() // called by List, Range and Find, unless it is nil
+
 	large          []ring.Key // ReadSize reports 16 MiB for these, and Get takes time
 	largeReads     int        // in progress
 	peakLargeReads int
@@ -374,6 +376,13 @@ func (s *memStore) Sync(done func(error)) {
 	s.background.Go(func() { time.Sleep(delay); done(err) })
 }
 
+func (s *memStore) beginScan() {
+	if s.beforeScan != nil {
+		s.beforeScan()
+	}
+	s.stall()
+}
+
 func (s *memStore) List(
 	bucket, prefix string, partitions []int, after int, name string, yield func(int, string,
 		vclock.State) bool,
@@ -382,7 +391,7 @@ func (s *memStore) List(
 		replica.Position
 		state vclock.State
 	}
-	s.stall()
+	s.beginScan()
 	s.mu.Lock()
 	if s.getErr != nil {
 		defer s.mu.Unlock()
@@ -442,7 +451,7 @@ func (s *memStore) Range(
 }
 
 func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func(entry string, size int) bool) (complete bool, err error) {
-	s.stall()
+	s.beginScan()
 	s.mu.Lock()
 	if s.getErr != nil || s.building {
 		defer s.mu.Unlock()

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -79,6 +81,13 @@ type cluster struct {
 	layout *ring.Layout
 	nodes  map[ring.NodeID]*memNode
 	ids    []ring.NodeID
+
+	logger *slog.Logger // for the coordinators, and for the faults of random histories
+	log    bytes.Buffer // written only through logger
+
+	// losesWrite selects writes that do not arrive, given the sender's ring. It may be nil, and is not
+	// asked about repairs. Set it while nothing runs.
+	losesWrite func(layout *ring.Layout, to ring.NodeID, key ring.Key) bool
 
 	mu    sync.Mutex
 	fates atomic.Pointer[fates] // called with mu
@@ -161,6 +170,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 		t: t, nodes: map[ring.NodeID]*memNode{}, down: map[ring.NodeID]bool{},
 		dead: map[ring.NodeID]bool{}, calls: map[string]int{},
 	}
+	c.logger = slog.New(slog.NewTextHandler(&c.log, nil))
 	c.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{} })
 	var members []ring.Member
 	for i := range n {
@@ -263,6 +273,9 @@ func (n *memNode) start(config Config) {
 	config.Local, config.Peers, config.Membership, config.Buckets = n.store, n, n.membership,
 		n.buckets
 	config.Observer, config.Incarnation = n.events, n.incarnation
+	if config.Logger == nil {
+		config.Logger = n.cluster.logger.With("on", n.name())
+	}
 	if config.PromisesFrom == nil {
 		config.PromisesFrom = n.promisesFrom.Load
 	}
@@ -285,6 +298,12 @@ func (c *cluster) close() {
 		n.store.background.Wait()
 	}
 	c.group.Wait()
+}
+
+// saveLog writes all that was logged. The cluster must be closed.
+func (c *cluster) saveLog(w io.Writer) error {
+	_, err := w.Write(c.log.Bytes())
+	return err
 }
 
 // fates chooses the faults for a message.
@@ -427,6 +446,10 @@ func (n *memNode) Write(
 	ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, object []byte, sync,
 	repair bool, done func(bool, error),
 ) {
+	if loses := n.cluster.losesWrite; loses != nil && !repair && loses(n.membership.Layout(), to, key) {
+		done(false, message.NewRefusal("the write was lost"))
+		return
+	}
 	object = slices.Clone(object)
 	var failed error
 	var more bool

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -15,11 +16,25 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/artifacts"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
+
+// playSeeds plays one random history for each seed, and ends the test at the first that fails. A seed does
+// not determine the order of goroutines, so it then saves the files that play has added.
+func playSeeds(t *testing.T, seeds uint64, play func(seed uint64, files artifacts.Files)) {
+	t.Helper()
+	var files artifacts.Files
+	defer func() { files.SaveIfFailed(t) }()
+	for seed := range seeds {
+		files = artifacts.Files{}
+		play(seed, files)
+		require.False(t, t.Failed(), "seed %d failed", seed)
+	}
+}
 
 // opSet is a set of write ids below 512.
 type opSet [8]uint64
@@ -36,6 +51,16 @@ func (s opSet) merge(o opSet, f func(a, b uint64) uint64) opSet {
 		s[i] = f(s[i], o[i])
 	}
 	return s
+}
+
+func (s opSet) String() string {
+	var ids []int
+	for id := range 64 * len(s) {
+		if s.has(id) {
+			ids = append(ids, id)
+		}
+	}
+	return fmt.Sprint(ids)
 }
 
 // written is one write of a history, with the writes that it must replace and its outcome.
@@ -132,6 +157,21 @@ func (h *history) read(key, invoke int, o vclock.Object, quorum bool) opSet {
 	return inc
 }
 
+// save writes one line for each operation.
+func (h *history) save(w io.Writer) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var text []byte
+	for id, o := range h.writes {
+		text = fmt.Appendf(text, "write %d: key=%d invoke=%d return=%d outcome=%q late=%v replaces=%v\n", id, o.key, o.invoke, o.ret, o.outcome, o.late, o.past)
+	}
+	for _, o := range h.reads {
+		text = fmt.Appendf(text, "read: key=%d invoke=%d return=%d quorum=%v shown=%v\n", o.key, o.invoke, o.ret, o.quorum, o.shown)
+	}
+	_, err := w.Write(text)
+	return err
+}
+
 // check is the checker for lost updates and exact siblings, for reads that miss acknowledged
 // writes, and for reads that go back in time. final is the last read of each key.
 func (h *history) check(final []opSet, finalInc []opSet) error {
@@ -184,13 +224,15 @@ type storm struct {
 // run plays one random history in virtual time: concurrent clients through all nodes, slow, lost,
 // doubled and reordered messages, nodes that crash and come back as new incarnations. It returns
 // what the checker says.
-func (s storm) run(t *testing.T, seed uint64) (acked, failed int, err error) {
+func (s storm) run(t *testing.T, seed uint64, files artifacts.Files) (acked, failed int, err error) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, s.nodes)
 		if s.planted != nil {
 			s.planted(c)
 		}
 		h := &history{}
+		files["history.txt"] = h.save
+		files["log.txt"] = c.saveLog
 		chaos := rand.New(rand.NewPCG(seed, 0)) // under c.mu, which fates is called with
 		c.setFates(func(_, _ ring.NodeID, class string) fate {
 			f := fate{
@@ -365,6 +407,7 @@ func (s storm) crashes(c *cluster, r *rand.Rand, stop chan struct{}) {
 		}
 		c.set(func() {
 			for _, id := range away {
+				c.logger.Info("crashed", "on", c.nodes[id].name())
 				c.down[id], c.dead[id] = true, r.IntN(2) == 0
 			}
 		})
@@ -374,6 +417,7 @@ func (s storm) crashes(c *cluster, r *rand.Rand, stop chan struct{}) {
 			old := node.coordinator
 			c.set(func() {
 				node.start(Config{})
+				c.logger.Info("restarted", "on", node.name())
 				c.down[id], c.dead[id] = false, false
 			})
 			c.group.Go(old.Close)
@@ -387,12 +431,11 @@ func (s storm) crashes(c *cluster, r *rand.Rand, stop chan struct{}) {
 func TestHistories(t *testing.T) {
 	acked, failed := 0, 0
 	seeds := effort.Pick[uint64](50, 150)
-	for seed := range seeds {
-		a, f, err := storm{nodes: 3 + int(seed%3), clients: 4, keys: 2, ops: 25}.run(t, seed)
+	playSeeds(t, seeds, func(seed uint64, files artifacts.Files) {
+		a, f, err := storm{nodes: 3 + int(seed%3), clients: 4, keys: 2, ops: 25}.run(t, seed, files)
 		acked, failed = acked+a, failed+f
 		require.NoError(t, err, "seed %d", seed)
-		require.False(t, t.Failed(), "seed %d failed", seed)
-	}
+	})
 	t.Logf("%d writes acknowledged, %d not", acked, failed)
 	assert.GreaterOrEqual(t, acked, 9*failed, "acknowledged writes")
 }
@@ -400,21 +443,20 @@ func TestHistories(t *testing.T) {
 // Fallback replicas affect only what readers may miss. No acknowledged write is lost, no replaced
 // version reappears, and strict requests keep their guarantees among sloppy ones.
 func TestSloppyHistories(t *testing.T) {
-	seeds := effort.Pick(20, 100)
+	seeds := effort.Pick[uint64](20, 100)
 	acked, failed, fallbacks, reads := 0, 0, 0, 0
-	for seed := range uint64(seeds) {
+	playSeeds(t, seeds, func(seed uint64, files artifacts.Files) {
 		s := storm{nodes: 4 + int(seed%3), clients: 4, keys: 2, ops: 25, sloppy: true}
 		var nodes map[ring.NodeID]*memNode
 		s.planted = func(c *cluster) { nodes = c.nodes }
-		a, f, err := s.run(t, seed)
+		a, f, err := s.run(t, seed, files)
 		for _, n := range nodes {
 			fallbacks += n.events.count(EventFallbackWrite)
 			reads += n.events.count(EventFallbackRead)
 		}
 		acked, failed = acked+a, failed+f
 		require.NoError(t, err, "seed %d", seed)
-		require.False(t, t.Failed(), "seed %d failed", seed)
-	}
+	})
 	t.Logf("%d writes acknowledged, %d not; fallback replicas took %d and answered reads %d times", acked, failed, fallbacks, reads)
 	if effort.AtLeast(effort.Full) {
 		assert.GreaterOrEqual(t, acked, 5*failed, "acknowledged writes")
@@ -442,7 +484,7 @@ func TestHistoriesFindPlantedFaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s.nodes, s.clients, s.keys, s.ops = 3, 4, 1, 25
 			for seed := range uint64(60) {
-				if _, _, err := s.run(t, seed); err != nil {
+				if _, _, err := s.run(t, seed, artifacts.Files{}); err != nil {
 					return
 				}
 			}

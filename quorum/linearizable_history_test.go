@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/internal/test/artifacts"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -51,27 +53,25 @@ func (s *registerStorm) intN(n int) int {
 func TestRegisterHistories(t *testing.T) {
 	runs := effort.Pick[uint64](20, 200)
 	var total check.Report
-	for seed := range runs {
+	playSeeds(t, runs, func(seed uint64, files artifacts.Files) {
 		synctest.Test(t, func(t *testing.T) {
-			r := runRegisterStorm(t, seed)
+			r := runRegisterStorm(t, seed, files)
 			total.Writes, total.Unknown = total.Writes+r.Writes, total.Unknown+r.Unknown
 			total.StrictReads += r.StrictReads
 			assert.Empty(t, r.Violations, "seed %d", seed)
 			assert.LessOrEqual(t, r.Undecided, 0, "seed %d", seed)
 		})
-		if t.Failed() {
-			return
-		}
-	}
+	})
 	t.Log(total)
 	assert.GreaterOrEqual(t, total.Writes, 80*int(runs), "the histories are too thin")
 	assert.GreaterOrEqual(t, total.Unknown, int(runs), "the histories are too thin")
 }
 
-func runRegisterStorm(t *testing.T, seed uint64) check.Report {
+func runRegisterStorm(t *testing.T, seed uint64, files artifacts.Files) check.Report {
 	c, _ := newLinear(t, 3+int(seed%3))
 	defer c.close()
 	s := newRegisterStorm(c, seed)
+	addRecordedFiles(files, c, &s.ops)
 	lossy := []int{0, 2, 8}[s.intN(3)]
 	c.setFates(func(from, to ring.NodeID, _ string) (f fate) {
 		s.mu.Lock()
@@ -100,6 +100,12 @@ func runRegisterStorm(t *testing.T, seed uint64) check.Report {
 	return check.History(s.ops.History())
 }
 
+// addRecordedFiles adds the log of a cluster, and a history in the format of rondo verify.
+func addRecordedFiles(files artifacts.Files, c *cluster, recorder *check.Recorder) {
+	files["log.txt"] = c.saveLog
+	files["history.jsonl"] = func(w io.Writer) error { return check.Save(w, recorder.History()) }
+}
+
 // breakLinks isolates one node after another. Sometimes the failure detectors notice it.
 func (s *registerStorm) breakLinks(over chan struct{}) {
 	for {
@@ -109,11 +115,13 @@ func (s *registerStorm) breakLinks(over chan struct{}) {
 		s.cut[id] = true
 		s.mu.Unlock()
 		s.set(func() { s.dead[id] = known })
+		s.logger.Info("isolated", "on", s.nodes[id].name(), "detected", known)
 		time.Sleep(time.Duration(s.intN(300)) * time.Millisecond)
 		s.mu.Lock()
 		delete(s.cut, id)
 		s.mu.Unlock()
 		s.set(func() { s.dead[id] = false })
+		s.logger.Info("reconnected", "on", s.nodes[id].name())
 		select {
 		case <-over:
 			return

@@ -37,6 +37,7 @@ func (s *registerStorm) loseDisks(t *testing.T, over chan struct{}) {
 		for p := range s.layout.Partitions() {
 			groups[ring.ReplicaGroup{Partition: p, N: 3}] = true
 		}
+		s.logger.Info("lost its disk", "on", lost.name())
 		s.set(func() { s.down[lost.id] = true })
 		lost.serving().Close()
 		from := &atomic.Uint64{}

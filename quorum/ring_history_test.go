@@ -18,6 +18,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/internal/test/artifacts"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/internal/wire"
@@ -37,6 +38,7 @@ type ringStorm struct {
 	n                  int  // replicas; 0 = 3
 	r, w               request.Level
 	linear             bool // the bucket is linearizable, and registerStorm has the clients
+	noLosses           bool // no member is removed as lost
 
 	// injected bug: new owners skip the last exchange with the old ones before they take over
 	noLast bool
@@ -73,6 +75,24 @@ type mover struct {
 	rand  *rand.Rand // under mu
 }
 
+// newMover gives all nodes a first ring with four partitions and one bucket, and returns that ring.
+func newMover(t *testing.T, c *cluster, storm ringStorm, seed uint64, bucketName string, settings request.Bucket) (*mover, *ring.Layout) {
+	first, err := ring.NewLayout("test", 4, c.layout.Members()[:storm.least()+int(seed%3)])
+	require.NoError(t, err)
+	first, err = first.WithSettingsOf(c.layout).WithBucketSettings(bucket.Encode(map[string]bucket.Entry{bucketName: {Settings: settings}}))
+	require.NoError(t, err)
+
+	m := &mover{
+		storm: storm, c: c, t: t, ctx: t.Context(), locks: map[ring.NodeID]*sync.Mutex{},
+		floor: map[ring.NodeID]uint64{}, rand: rand.New(rand.NewPCG(seed, 77)),
+	}
+	for _, n := range c.nodes {
+		m.locks[n.id] = &sync.Mutex{}
+		n.membership.layout.Store(first)
+	}
+	return m, first
+}
+
 func (m *mover) intn(n int) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,6 +121,7 @@ func (m *mover) adopt(n *memNode, l *ring.Layout) {
 		}
 	}
 	n.membership.layout.Store(l)
+	m.c.logger.Info("adopted a ring", "on", n.name(), "version", l.Version(), "phase", l.Phase())
 }
 
 // spread has every node but the lost ones adopt a version at a time of its own, and then calls
@@ -165,6 +186,7 @@ func (m *mover) copyFrom(from, to *memNode, l *ring.Layout, partition int) {
 	for key, object := range objectsIn(from, l, partition) {
 		m.merge(to, key, object)
 	}
+	m.c.logger.Info("received a partition", "on", to.name(), "partition", partition, "from", from.name())
 }
 
 // merge gives a node an object. If a promise forbids that, the leader reproposes the key.
@@ -217,6 +239,7 @@ func (m *mover) clear(n *memNode, l *ring.Layout) {
 		}
 		m.locks[n.id].Lock()
 		if n.membership.Layout() == l {
+			m.c.logger.Info("dropped a partition", "on", n.name(), "partition", p)
 			n.store.set(func() {
 				for key, object := range pushed {
 					if slices.Equal(n.store.objects[key], object) {
@@ -344,6 +367,7 @@ func (m *mover) change(l *ring.Layout, result *ringResult) *ring.Layout {
 // crash stops a node and brings it back as a new incarnation, with the same ring floor.
 func (m *mover) crash(n *memNode) {
 	old := n.serving()
+	m.c.logger.Info("crashed", "on", n.name())
 	m.c.set(func() { m.c.down[n.id], m.c.dead[n.id] = true, m.intn(2) == 0 })
 	m.pause(50 * time.Millisecond)
 	m.c.set(func() {
@@ -351,13 +375,14 @@ func (m *mover) crash(n *memNode) {
 		assert.NoError(m.t, n.coordinator.RaiseRingFloor(m.ctx, m.floor[n.id]), "raise the floor after a start")
 		m.c.down[n.id], m.c.dead[n.id] = false, false
 	})
+	m.c.logger.Info("restarted", "on", n.name())
 	m.c.group.Go(old.Close)
 }
 
 // loses reports whether members that seem dead may be removed as lost. If one replica is enough for
 // a write or a read, that replica may be the only one that has an acknowledged write, or the only
 // one that lacks it.
-func (s ringStorm) loses() bool { return s.n > 1 && s.r != 1 && s.w != 1 }
+func (s ringStorm) loses() bool { return !s.noLosses && s.n > 1 && s.r != 1 && s.w != 1 }
 
 // least is the minimum number of members of the first ring, which may be below n.
 func (s ringStorm) least() int {
@@ -367,30 +392,18 @@ func (s ringStorm) least() int {
 	return max(2, s.n/5*5)
 }
 
-func (s ringStorm) run(t *testing.T, seed uint64) (result ringResult) {
+func (s ringStorm) run(t *testing.T, seed uint64, files artifacts.Files) (result ringResult) {
 	s.nodes, s.n = cmp.Or(s.nodes, 6), cmp.Or(s.n, 3)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, s.nodes)
 		settings := request.Bucket{
 			N: s.n, R: cmp.Or(s.r, request.Quorum), W: cmp.Or(s.w, request.Quorum), DW: cmp.Or(s.w, request.Quorum),
 		}
-		m := &mover{
-			storm: s, c: c, t: t, ctx: t.Context(), locks: map[ring.NodeID]*sync.Mutex{},
-			floor: map[ring.NodeID]uint64{}, rand: rand.New(rand.NewPCG(seed, 77)),
-		}
-		first, err := ring.NewLayout("test", 4, c.layout.Members()[:s.least()+int(seed%3)])
 		bucketName := stormKey(0).Bucket
 		if s.linear {
 			bucketName, settings.Linearizable = "locks", true
 		}
-		if err == nil {
-			first, err = first.WithSettingsOf(c.layout).WithBucketSettings(bucket.Encode(map[string]bucket.Entry{bucketName: {Settings: settings}}))
-		}
-		require.NoError(t, err)
-		for _, n := range c.nodes {
-			m.locks[n.id] = &sync.Mutex{}
-			n.membership.layout.Store(first)
-		}
+		m, first := newMover(t, c, s, seed, bucketName, settings)
 		chaos := rand.New(rand.NewPCG(seed, 0)) // under c.mu
 		c.setFates(func(_, _ ring.NodeID, class string) fate {
 			f := fate{
@@ -435,6 +448,10 @@ func (s ringStorm) run(t *testing.T, seed uint64) (result ringResult) {
 		}()
 		var clients sync.WaitGroup
 		registers := newRegisterStorm(c, seed)
+		if s.linear {
+			recorder = &registers.ops
+		}
+		addRecordedFiles(files, c, recorder)
 		for i := range s.clients {
 			clients.Go(func() {
 				if s.linear {
@@ -458,9 +475,7 @@ func (s ringStorm) run(t *testing.T, seed uint64) (result ringResult) {
 		if s.sloppy {
 			c.deliver()
 		}
-		if s.linear {
-			recorder = &registers.ops
-		} else {
+		if !s.linear {
 			result.stuck = s.final(t, c, recorder, last)
 		}
 		c.close()
@@ -659,7 +674,7 @@ func TestRingHistoriesFindFaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s.clients, s.keys, s.ops = 4, 3, 120
 			for seed := range uint64(1000) {
-				if r := s.run(t, seed); len(r.report.Violations) > 0 {
+				if r := s.run(t, seed, artifacts.Files{}); len(r.report.Violations) > 0 {
 					t.Logf("seed %d: %v", seed, r.report.Violations[0].Rule)
 					return
 				}
@@ -672,17 +687,16 @@ func TestRingHistoriesFindFaults(t *testing.T) {
 func playRings(t *testing.T, s ringStorm, seeds uint64) {
 	seeds = effort.Pick((seeds+7)/8, seeds)
 	var all ringResult
-	for seed := range seeds {
-		r := s.run(t, seed)
+	playSeeds(t, seeds, func(seed uint64, files artifacts.Files) {
+		r := s.run(t, seed, files)
 		require.Empty(t, r.report.Violations, "seed %d: %v", seed, r.report)
 		require.NoError(t, r.stuck, "seed %d", seed)
-		require.False(t, t.Failed(), "seed %d failed", seed)
 		all.changes, all.cancels, all.lost = all.changes+r.changes, all.cancels+r.cancels, all.lost+
 			r.lost
 		all.retreats += r.retreats
 		all.amended += r.amended
 		all.acked, all.failed = all.acked+r.acked, all.failed+r.failed
-	}
+	})
 	t.Logf("%d changes, %d cancelled, %d amended, %d steps back, %d with a member given up; %d writes acknowledged, %d not",
 		all.changes, all.cancels, all.amended, all.retreats, all.lost, all.acked, all.failed)
 	if !effort.AtLeast(effort.Full) {
