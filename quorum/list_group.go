@@ -53,9 +53,9 @@ func (s *groupSource) scan(ctx context.Context) (result scanResult, err *request
 	return result, err
 }
 
-// scanUnderCurrentRing makes attempts until one fails, or succeeds with a quorum that is still
-// valid under the current ring. With an error, it also reports whether different ring versions were
-// the cause.
+// scanUnderCurrentRing makes attempts until one fails under the current ring, or succeeds with a
+// quorum that is still valid under it. With an error, it also reports whether different ring
+// versions were the cause.
 func (s *groupSource) scanUnderCurrentRing(ctx context.Context) (scanResult, ringConflict, *request.Error) {
 	for {
 		if err := s.c.config.Buckets.AwaitReadable(ctx, s.bucket); err != nil {
@@ -71,6 +71,12 @@ func (s *groupSource) scanUnderCurrentRing(ctx context.Context) (scanResult, rin
 		err = attempt.run(ctx)
 		if err != nil && ctx.Err() != nil {
 			return scanResult{}, ringConflict{}, err
+		}
+		if err != nil && s.c.hasRingAfter(layout.Version()) {
+			// The group may have other owners now. A former owner need not report the newer ring: if it
+			// is regaining the partition, it only abstains.
+			s.c.config.Observer.Event(EventStaleLayout, 1)
+			continue
 		}
 		if err != nil {
 			return scanResult{}, t.ringConflict(attempt.results, attempt.asked), err

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// ringWaitTimeout is how long an operation waits, in total, for nodes to agree on the ring
-	// version.
+	// ringWaitTimeout is how long an operation waits for nodes to agree on the ring version. It
+	// begins again whenever a newer version appears.
 	ringWaitTimeout = 2 * time.Second
 
 	// The delay between two checks or attempts doubles from minRingDelay up to maxRingDelay. If it is
@@ -94,6 +94,10 @@ func (c *Coordinator) retryUnderNewRing(ctx context.Context, attempt func() ring
 type ringWait struct {
 	deadline time.Time     // zero before the first wait
 	delay    time.Duration // the next one
+
+	// used and newer are the highest values of the conflicts so far. See ringConflict.
+	used  uint64
+	newer uint64
 }
 
 // awaitRingConvergence waits until an attempt that had a conflict is worth repeating. If this node
@@ -106,7 +110,10 @@ func (c *Coordinator) awaitRingConvergence(ctx context.Context, wait *ringWait, 
 		return true
 	}
 
-	if wait.deadline.IsZero() {
+	// A conflict about a newer ring gets its own time, because a slow attempt may have outlasted the deadline.
+	if wait.deadline.IsZero() || conflict.used > wait.used || conflict.newer > wait.newer {
+		wait.used = max(wait.used, conflict.used)
+		wait.newer = max(wait.newer, conflict.newer)
 		wait.deadline = time.Now().Add(ringWaitTimeout)
 		wait.delay = minRingDelay
 	}
