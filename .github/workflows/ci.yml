@@ -10,6 +10,9 @@ on:
 permissions:
   contents: read
 
+env:
+  TEST_ARTIFACTS: /tmp/rondo-test-artifacts # see "Debugging a failure" in docs/testing.md
+
 jobs:
   test:
     runs-on: ubuntu-24.04
@@ -20,6 +23,13 @@ jobs:
           persist-credentials: false
       # .ci/run installs Debian packages, some of which Ubuntu does not have.
       - run: .ci/run-in-docker
+      - name: Upload the histories and logs of failed simulations
+        if: failure() || cancelled()
+        uses: actions/upload-artifact@v7
+        with:
+          name: failures-linux-${{ github.run_attempt }}
+          path: ${{ env.TEST_ARTIFACTS }}
+          if-no-files-found: ignore
 
   macos:
     runs-on: macos-15
@@ -33,6 +43,13 @@ jobs:
           go-version-file: go.mod
       # The command of the README.
       - run: go test ./...
+      - name: Upload the histories and logs of failed simulations
+        if: failure() || cancelled()
+        uses: actions/upload-artifact@v7
+        with:
+          name: failures-macos-${{ github.run_attempt }}
+          path: ${{ env.TEST_ARTIFACTS }}
+          if-no-files-found: ignore
 
   workflows:
     runs-on: ubuntu-24.04

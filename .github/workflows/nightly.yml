@@ -9,6 +9,9 @@ on:
 permissions:
   contents: read
 
+env:
+  TEST_ARTIFACTS: /tmp/rondo-test-artifacts # see "Debugging a failure" in docs/testing.md
+
 jobs:
   check:
     name: ${{ matrix.name }}
@@ -34,3 +37,10 @@ jobs:
           go-version: "1.26" # the latest patch release, not the minimum in go.mod
           check-latest: true
       - run: ${{ matrix.command }}
+      - name: Upload the histories and logs of failed simulations
+        if: failure() || cancelled()
+        uses: actions/upload-artifact@v7
+        with:
+          name: failures-${{ matrix.name }}-${{ github.run_attempt }}
+          path: ${{ env.TEST_ARTIFACTS }}
+          if-no-files-found: ignore
