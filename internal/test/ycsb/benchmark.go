@@ -77,7 +77,7 @@ func describeSetting(opts options) (setting, error) {
 		systems = []string{systemRondo}
 	}
 	for _, system := range systems {
-		if system != systemEtcd {
+		if !isEtcd(system) {
 			if _, err := exec.LookPath(opts.rondoBinary); err != nil {
 				return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -rondo", err)
 			}
@@ -133,7 +133,7 @@ func (r round) run(ctx context.Context) error {
 	if !r.selected(workloadE) {
 		return nil
 	}
-	if r.System == systemEtcd {
+	if isEtcd(r.System) {
 		r.logf("E     skipped: go-ycsb's binding for etcd cannot scan")
 		return nil
 	}

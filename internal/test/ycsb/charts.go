@@ -40,6 +40,7 @@ var (
 		systemHTTP:         {color: color.RGBA{R: 0x00, G: 0x9e, B: 0x73, A: 0xff}, marker: draw.RingGlyph{}, dashes: []vg.Length{6, 2, 2, 2}},
 		systemLinearizable: {color: color.RGBA{R: 0x56, G: 0xb4, B: 0xe9, A: 0xff}, marker: draw.BoxGlyph{}, dashes: []vg.Length{6, 2}},
 		systemEtcd:         {color: color.RGBA{R: 0xe6, G: 0x9f, B: 0x00, A: 0xff}, marker: draw.PyramidGlyph{}, dashes: []vg.Length{2, 2}},
+		systemGateway:      {color: color.RGBA{R: 0xcc, G: 0x79, B: 0xa7, A: 0xff}, marker: draw.CrossGlyph{}, dashes: []vg.Length{2, 4}},
 	}
 
 	inkColor  = color.Gray{Y: 0x30}
@@ -125,7 +126,7 @@ func throughputChart(p *part[throughputRun]) (chart, error) {
 		}
 		bars.Add(series, labels)
 		title := systemTitles[system]
-		if system == systemRondo && slices.Contains(systems, systemHTTP) {
+		if (system == systemRondo || system == systemEtcd) && slices.Contains(systems, systemHTTP) {
 			title += ", Go client"
 		}
 		c.legend = append(c.legend, legendEntry{title, []plot.Thumbnailer{series}})

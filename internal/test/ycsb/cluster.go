@@ -16,18 +16,29 @@ const (
 	systemHTTP         = "http"
 	systemLinearizable = "linearizable"
 	systemEtcd         = "etcd"
+	systemGateway      = "gateway"
 )
 
 var (
-	allSystems = []string{systemRondo, systemHTTP, systemLinearizable, systemEtcd}
+	allSystems = []string{systemRondo, systemLinearizable, systemEtcd, systemHTTP, systemGateway}
 
 	systemTitles = map[string]string{
 		systemRondo:        "Rondo",
 		systemHTTP:         "Rondo, plain HTTP",
 		systemLinearizable: "Rondo, linearizable",
 		systemEtcd:         "etcd",
+		systemGateway:      "etcd, JSON gateway",
+	}
+
+	// rivals pairs each system of Rondo with the system of etcd that has the same kind of client.
+	rivals = map[string]string{
+		systemRondo:        systemEtcd,
+		systemLinearizable: systemEtcd,
+		systemHTTP:         systemGateway,
 	}
 )
+
+func isEtcd(system string) bool { return system == systemEtcd || system == systemGateway }
 
 const (
 	clusterSize  = 3
@@ -74,8 +85,8 @@ func withCluster(ctx context.Context, opts options, system string, layout keyLay
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 
 	var c cluster
-	if system == systemEtcd {
-		c, err = startEtcd(ctx, opts, dir)
+	if isEtcd(system) {
+		c, err = startEtcd(ctx, opts, dir, system)
 	} else {
 		c, err = startRondo(ctx, opts, dir, system, layout)
 	}

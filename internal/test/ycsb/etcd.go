@@ -27,15 +27,18 @@ const (
 	etcdQuota = 8 << 30
 )
 
-// etcdCluster is a cluster of etcd with default settings except for its quota, and go-ycsb's own
-// binding.
+// etcdCluster is a cluster of etcd with default settings except for its quota, with go-ycsb's own
+// binding and one for the JSON gateway.
 //
-// That binding cannot scan. It compares the number of records that it asked for with the response's
-// Count, which is the number of all keys in the range regardless of the limit, and so fails.
+// go-ycsb's binding cannot scan. It compares the number of records that it asked for with the
+// response's Count, which is the number of all keys in the range regardless of the limit, and so
+// fails.
 type etcdCluster struct {
 	members []*etcdMember
 	admin   *clientv3.Client // asks for the members' status, and loads batches
+	system  string           // for which the cluster was started
 	db      ycsb.DB
+	gateway *gatewayBinding
 }
 
 type etcdMember struct {
@@ -45,13 +48,13 @@ type etcdMember struct {
 	exited  chan struct{} // closed when the process has ended
 }
 
-func startEtcd(ctx context.Context, opts options, dir string) (*etcdCluster, error) {
+func startEtcd(ctx context.Context, opts options, dir, system string) (*etcdCluster, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	c := &etcdCluster{}
+	c := &etcdCluster{system: system}
 	if err := c.start(ctx, opts, dir); err != nil {
 		return nil, errors.Join(err, c.stop())
 	}
@@ -105,6 +108,12 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 			return err
 		}
 	}
+	// The leader is the cheapest member to ask, because it forwards nothing.
+	leader, err := c.busiestNode(ctx)
+	if err != nil {
+		return err
+	}
+	c.gateway = newGatewayBinding(clientURLs, leader.url, opts.threads)
 	settings := map[string]string{"etcd.endpoints": strings.Join(clientURLs, ",")}
 	c.db, err = ycsb.GetDBCreator("etcd").Create(properties.LoadMap(settings))
 	return err
@@ -156,7 +165,12 @@ func (c *etcdCluster) waitForLeader(ctx context.Context, member *etcdMember) err
 	}
 }
 
-func (c *etcdCluster) binding() ycsb.DB { return c.db }
+func (c *etcdCluster) binding() ycsb.DB {
+	if c.system == systemGateway {
+		return c.gateway
+	}
+	return c.db
+}
 
 func (c *etcdCluster) nodes() []node {
 	var nodes []node
@@ -170,7 +184,7 @@ func (c *etcdCluster) nodes() []node {
 func (c *etcdCluster) insertBatch(ctx context.Context, records []record) error {
 	var puts []clientv3.Op
 	for _, r := range records {
-		puts = append(puts, clientv3.OpPut(bucketName+":"+r.key, string(r.value)))
+		puts = append(puts, clientv3.OpPut(string(etcdKey(bucketName, r.key)), string(r.value)))
 	}
 	_, err := c.admin.Txn(ctx).Then(puts...).Commit()
 	return err
@@ -179,7 +193,7 @@ func (c *etcdCluster) insertBatch(ctx context.Context, records []record) error {
 // compactions returns 0, because etcd does not compact its history by default.
 func (*etcdCluster) compactions(context.Context) (int, error) { return 0, nil }
 
-// busiestNode returns the leader. The client spreads its requests over all members.
+// busiestNode returns the leader. The Go client spreads its requests over all members.
 func (c *etcdCluster) busiestNode(ctx context.Context) (node, error) {
 	for _, member := range c.members {
 		status, err := c.admin.Status(ctx, member.url)
@@ -198,6 +212,9 @@ func (c *etcdCluster) stop() error {
 	var errs []error
 	if c.db != nil {
 		errs = append(errs, c.db.Close())
+	}
+	if c.gateway != nil {
+		errs = append(errs, c.gateway.Close())
 	}
 	if c.admin != nil {
 		errs = append(errs, c.admin.Close())

@@ -24,9 +24,9 @@ const (
 	settleAfterResume = 2 * time.Second
 )
 
-// largeSystems are the systems that run on the large data set. etcd is in the middle, so that a
-// single round measures it close in time to both others.
-var largeSystems = []string{systemRondo, systemEtcd, systemHTTP}
+// largeSystems are the systems that run on the large data set. Each is next to its rival, so that a
+// single round measures the two close in time.
+var largeSystems = []string{systemRondo, systemEtcd, systemGateway, systemHTTP}
 
 // largeBenchmark runs the parts that use the large data set. Loading it takes minutes, so they share
 // one cluster of each database.
@@ -87,7 +87,7 @@ func measureLarge(ctx context.Context, opts options, s setting, report func(resu
 
 func (b *largeBenchmark) startAndLoad(ctx context.Context) (err error) {
 	if b.opts.selects(partLarge, partTail, partSmallCache) {
-		b.etcd, err = startEtcd(ctx, b.opts, filepath.Join(b.dir, systemEtcd))
+		b.etcd, err = startEtcd(ctx, b.opts, filepath.Join(b.dir, systemEtcd), systemEtcd)
 		if err != nil {
 			return fmt.Errorf("start etcd: %w", err)
 		}
@@ -129,7 +129,7 @@ func (b *largeBenchmark) close() error {
 // other's compactions or garbage collections.
 func (b *largeBenchmark) activate(ctx context.Context, system string) (cluster, error) {
 	var c cluster = b.rondo
-	if system == systemEtcd {
+	if isEtcd(system) {
 		c = b.etcd
 	}
 	if c == b.active {
@@ -160,6 +160,8 @@ func (b *largeBenchmark) binding(system string) ycsb.DB {
 	switch system {
 	case systemEtcd:
 		return b.etcd.db
+	case systemGateway:
+		return b.etcd.gateway
 	case systemHTTP:
 		return b.rondo.plainHTTP
 	default:

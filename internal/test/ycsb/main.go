@@ -13,7 +13,7 @@
 //   - large.go, batches.go, container.go, page_cache.go: the parts with the large data set
 //   - recovery.go, recovery_report.go: ring changes and catching up, under load
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
-//   - cluster.go, rondo.go, etcd.go: the systems and their bindings
+//   - cluster.go, rondo.go, etcd.go, gateway.go: the systems and their bindings
 //   - usage.go: CPU time, memory and profiles
 //   - results.go, tables.go, charts.go: the saved results and how they are shown
 package main
@@ -61,7 +61,7 @@ Parts with -records, on new clusters in each round:
   kill           workload A while a node is killed
 
 Parts with -large-records, which are loaded once:
-  large          workloads A and C and uniform reads, with the Go client and over plain HTTP
+  large          workloads A and C and uniform reads, with the Go clients and over plain HTTP
   tail           p99 and p99.9 of workload A at half of etcd's throughput
   small-cache    uniform reads with a cache of 128 MiB
   container      peak memory in containers of 1 GiB, during a backup; needs Docker
@@ -214,7 +214,7 @@ func parseFlags(args []string) (options, error) {
 		flags.PrintDefaults()
 	}
 	parts := flags.String("parts", partThroughput+","+strings.Join(largeParts, ","), "what to measure")
-	systems := flags.String("systems", "rondo,linearizable,etcd", "systems to measure with -records; linearizable is Rondo with a linearizable bucket, and http is Rondo without pipelining")
+	systems := flags.String("systems", "rondo,linearizable,etcd", "systems to measure with -records; linearizable is Rondo with a linearizable bucket, http is Rondo without pipelining, and gateway is etcd's JSON gateway")
 	workloads := flags.String("workloads", "load,a,b,c,d,e,f", "workloads of the throughput part; uniform is C with uniform keys")
 	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
 	events := flags.String("events", strings.Join(allEvents, ","), "events of the recovery part; the removal undoes the join, so they need each other")
@@ -311,7 +311,7 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 	if opts.profileDir != "" && len(opts.parts) > 1 {
 		errs = append(errs, errors.New("parts would overwrite each other's profiles, so -profiles needs a single one in -parts"))
 	}
-	if slices.Equal(opts.systems, []string{systemEtcd}) && slices.Equal(opts.workloads, []string{workloadE.name}) {
+	if slices.Equal(opts.systems, filter(opts.systems, isEtcd)) && slices.Equal(opts.workloads, []string{workloadE.name}) {
 		errs = append(errs, errors.New("go-ycsb's binding for etcd cannot run workload E; select another system or workload"))
 	}
 	if slices.Contains(opts.events, eventJoin) != slices.Contains(opts.events, eventRemoval) {

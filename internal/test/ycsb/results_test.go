@@ -66,7 +66,9 @@ func TestLatencyTable(t *testing.T) {
 func largeRuns() *part[throughputRun] {
 	runs := slices.Concat(
 		throughputInRounds(systemHTTP, workloadUniform, 3000, 5000),
-		throughputInRounds(systemEtcd, workloadUniform, 1000, 2500),
+		throughputInRounds(systemGateway, workloadUniform, 1000, 2500),
+		throughputInRounds(systemRondo, workloadUniform, 8000, 8000),
+		throughputInRounds(systemEtcd, workloadUniform, 2000, 2000),
 	)
 	runs[0].footprint = footprint{Compactions: 2, ResidentMiB: 1200}
 	runs[1].footprint = footprint{Compactions: 3, ResidentMiB: 1100}
@@ -76,8 +78,18 @@ func largeRuns() *part[throughputRun] {
 func TestLargeTable(t *testing.T) {
 	checkContains(t, largeTable(largeRuns().Runs),
 		"| Rondo, plain HTTP | 4,000 | **2.50** | 3.00, 2.00 | 0 + 0 | 5 | 1,200 | 2 |\n",
-		"| etcd | 1,750 | | | 0 + 0 | – | 0 | 2 |\n",
+		"| etcd, JSON gateway | 1,750 | | | 0 + 0 | – | 0 | 2 |\n",
+		"| Rondo | 8,000 | **4.00** | 4.00, 4.00 |",
 	)
+}
+
+func TestPlainHTTPIsNotComparedWithGRPC(t *testing.T) {
+	runs := slices.Concat(
+		throughputInRounds(systemHTTP, workloadC, 3000),
+		throughputInRounds(systemEtcd, workloadC, 1000),
+	)
+	checkContains(t, largeTable(runs), "| Rondo, plain HTTP | 3,000 | | |")
+	checkContains(t, throughputTables(runs), "| C (reads) | 3,000 | – | | |", "| C (reads) | – | 1,000 | | |")
 }
 
 func tailRuns() *part[tailRun] {

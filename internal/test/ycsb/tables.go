@@ -120,15 +120,19 @@ func medianThroughput(runs []throughputRun) float64 {
 	return medianOf(runs, func(r throughputRun) float64 { return r.OpsPerSecond })
 }
 
-// throughputTables compares each kind of bucket with etcd.
+// throughputTables compares each system of Rondo with its rival.
 func throughputTables(runs []throughputRun) string {
-	systems := filter(measuredSystems(runs), func(system string) bool { return system != systemEtcd })
-	if len(systems) == 0 {
-		systems = []string{systemRondo} // for the column of etcd
+	measured := measuredSystems(runs)
+	systems := filter(measured, func(system string) bool { return !isEtcd(system) })
+	for _, system := range []string{systemRondo, systemHTTP} {
+		hasColumn := slices.ContainsFunc(systems, func(shown string) bool { return rivals[shown] == rivals[system] })
+		if !hasColumn && slices.Contains(measured, rivals[system]) {
+			systems = append(systems, system) // for the column of its rival
+		}
 	}
 	var tables []string
 	for _, system := range systems {
-		t := newTable("Workload", systemTitles[system]+" (ops/s)", "etcd (ops/s)", "Ratio", "Ratio in each round", "Failed (Rondo / etcd)")
+		t := newTable("Workload", systemTitles[system]+" (ops/s)", systemTitles[rivals[system]]+" (ops/s)", "Ratio", "Ratio in each round", "Failed (Rondo / etcd)")
 		for _, w := range measuredWorkloads(runs) {
 			t.row(throughputRow(runs, system, w)...)
 		}
@@ -139,7 +143,7 @@ func throughputTables(runs []throughputRun) string {
 
 func throughputRow(runs []throughputRun, system string, w workload) []string {
 	ours := throughputRuns(runs, system, w)
-	theirs := throughputRuns(runs, systemEtcd, w)
+	theirs := throughputRuns(runs, rivals[system], w)
 	row := []string{fmt.Sprintf("%s (%s)", w.title, w.mix), throughputCell(ours), throughputCell(theirs)}
 	failed := failuresCell(ours) + " / " + failuresCell(theirs)
 	ratio, byRound := ratioCells(ours, theirs)
@@ -161,15 +165,15 @@ func ratioCells(ours, theirs []throughputRun) (medianRatio, byRound string) {
 	return "**" + formatRatio(median(ratios)) + "**", strings.Join(ratioTexts, ", ")
 }
 
-// largeTable has a row for each workload and system.
+// largeTable has a row for each workload and system. A ratio compares a system with its rival.
 func largeTable(runs []throughputRun) string {
 	t := newTable("Workload", "System", "Ops/s", "Ratio to etcd", "In each round", "CPU per operation (µs), servers + client", "Compactions", "Memory (MiB)", "Failed")
 	for _, w := range measuredWorkloads(runs) {
 		for _, system := range measuredSystems(runs) {
 			rounds := throughputRuns(runs, system, w)
 			var ratio, byRound string
-			if system != systemEtcd {
-				ratio, byRound = ratioCells(rounds, throughputRuns(runs, systemEtcd, w))
+			if !isEtcd(system) {
+				ratio, byRound = ratioCells(rounds, throughputRuns(runs, rivals[system], w))
 			}
 			var total footprint
 			for _, r := range rounds {
@@ -185,7 +189,7 @@ func largeTable(runs []throughputRun) string {
 
 func (f footprint) cells(system string) (compactions, memory string) {
 	memory = formatCount(float64(f.ResidentMiB))
-	if system == systemEtcd {
+	if isEtcd(system) {
 		return notMeasured, memory
 	}
 	return formatCount(float64(f.Compactions)), memory
@@ -332,6 +336,7 @@ var killedNodes = map[string]string{
 	systemHTTP:         "coordinator",
 	systemLinearizable: "coordinator",
 	systemEtcd:         "leader",
+	systemGateway:      "leader",
 }
 
 func killRuns(runs []killRun, system string) []killRun {

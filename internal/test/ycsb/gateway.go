@@ -1,0 +1,121 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync/atomic"
+)
+
+// gatewayResponseBytes is enough for a response with one record, so that its buffer need not grow.
+const gatewayResponseBytes = 3 << 10
+
+// gatewayBinding is a ycsb.DB for etcd's JSON gateway. It has the keys, the values and the
+// linearizable reads of go-ycsb's binding for gRPC. Like Rondo's client over plain HTTP, it has one
+// HTTP/1.1 keep-alive connection for each thread, and stays with one node until that fails.
+type gatewayBinding struct {
+	client  *http.Client
+	urls    []string     // of the members
+	current atomic.Int32 // index of the member that gets the requests
+}
+
+// gatewayPair is a request for one key, or a key in a response. The gateway expects bytes in base64,
+// which is how encoding/json writes them.
+type gatewayPair struct {
+	Key   []byte `json:"key"`
+	Value []byte `json:"value,omitempty"`
+}
+
+// newGatewayBinding returns a binding that starts with the member at firstURL, which is one of urls.
+func newGatewayBinding(urls []string, firstURL string, threads int) *gatewayBinding {
+	transport := &http.Transport{MaxIdleConnsPerHost: threads, DisableCompression: true}
+	b := &gatewayBinding{client: &http.Client{Transport: transport}, urls: urls}
+	b.current.Store(int32(slices.Index(urls, firstURL)))
+	return b
+}
+
+func (b *gatewayBinding) Close() error {
+	b.client.CloseIdleConnections()
+	return nil
+}
+
+func (*gatewayBinding) InitThread(ctx context.Context, _, _ int) context.Context { return ctx }
+
+func (*gatewayBinding) CleanupThread(context.Context) {}
+
+func (b *gatewayBinding) Read(ctx context.Context, table, key string, _ []string) (map[string][]byte, error) {
+	body, err := b.post(ctx, "/v3/kv/range", gatewayPair{Key: etcdKey(table, key)})
+	if err != nil {
+		return nil, err
+	}
+	var response struct {
+		Pairs []gatewayPair `json:"kvs"`
+	}
+	if err := json.Unmarshal(body, &response); err != nil {
+		return nil, err
+	}
+	if len(response.Pairs) == 0 {
+		return nil, fmt.Errorf("key %q has no value", key)
+	}
+	var record map[string][]byte
+	err = json.NewDecoder(bytes.NewReader(response.Pairs[0].Value)).Decode(&record)
+	return record, err
+}
+
+func (*gatewayBinding) Scan(context.Context, string, string, int, []string) ([]map[string][]byte, error) {
+	return nil, fmt.Errorf("scan through etcd's gateway: %w", errors.ErrUnsupported)
+}
+
+func (b *gatewayBinding) Update(ctx context.Context, table, key string, fields map[string][]byte) error {
+	value, err := json.Marshal(fields)
+	if err != nil {
+		return err
+	}
+	_, err = b.post(ctx, "/v3/kv/put", gatewayPair{Key: etcdKey(table, key), Value: value})
+	return err
+}
+
+func (b *gatewayBinding) Insert(ctx context.Context, table, key string, fields map[string][]byte) error {
+	return b.Update(ctx, table, key, fields)
+}
+
+func (b *gatewayBinding) Delete(ctx context.Context, table, key string) error {
+	_, err := b.post(ctx, "/v3/kv/deleterange", gatewayPair{Key: etcdKey(table, key)})
+	return err
+}
+
+// post returns the body of a successful response. If the member does not respond, later requests go
+// to the next one.
+func (b *gatewayBinding) post(ctx context.Context, path string, pair gatewayPair) ([]byte, error) {
+	encoded, err := json.Marshal(pair)
+	if err != nil {
+		return nil, err
+	}
+	member := b.current.Load()
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, b.urls[member]+path, bytes.NewReader(encoded))
+	if err != nil {
+		return nil, err
+	}
+	response, err := b.client.Do(request)
+	if err != nil {
+		b.current.CompareAndSwap(member, (member+1)%int32(len(b.urls)))
+		return nil, err
+	}
+	defer response.Body.Close()
+
+	body := bytes.NewBuffer(make([]byte, 0, gatewayResponseBytes))
+	if _, err := body.ReadFrom(response.Body); err != nil {
+		return nil, fmt.Errorf("read %s: %w", request.URL, err)
+	}
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("post %s: %s: %s", request.URL, response.Status, body)
+	}
+	return body.Bytes(), nil
+}
+
+// etcdKey returns the key under which go-ycsb's binding for etcd stores a record.
+func etcdKey(table, key string) []byte { return []byte(table + ":" + key) }
