@@ -69,12 +69,12 @@ func describeSetting(opts options) (setting, error) {
 		Threads:  opts.threads,
 		Duration: opts.duration.String(),
 	}
-	systems := opts.systems
-	switch {
-	case opts.selects(largeParts...):
+	systems := []string{systemRondo}
+	if opts.selects(smallParts...) {
+		systems = opts.systems
+	}
+	if opts.selects(largeParts...) {
 		systems = largeSystems
-	case !opts.selects(smallParts...):
-		systems = []string{systemRondo}
 	}
 	for _, system := range systems {
 		if !isEtcd(system) {

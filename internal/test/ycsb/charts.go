@@ -65,6 +65,9 @@ func writeCharts(dir string, r results) error {
 	if p := cmp.Or(r.Large, r.Throughput); p != nil {
 		builders[partThroughput] = func() (chart, error) { return throughputChart(p) }
 	}
+	if r.ScaleOut != nil {
+		builders[partScaleOut] = func() (chart, error) { return scaleOutChart(r.ScaleOut.Runs) }
+	}
 	if r.Latency != nil {
 		builders[partLatency] = func() (chart, error) { return latencyChart(r.Latency.Runs) }
 	}

@@ -36,21 +36,33 @@ func docker(input []byte, args ...string) (string, error) {
 	return strings.TrimSpace(string(output)), nil
 }
 
-// checkDocker fails unless Docker enforces memory limits. If it cannot, "docker run" only warns.
+// checkDocker fails unless Docker enforces memory and CPU limits. If it cannot, "docker run" only
+// warns.
 func checkDocker() error {
-	supported, err := docker(nil, "info", "--format", "{{.MemoryLimit}}")
+	supported, err := docker(nil, "info", "--format", "{{and .MemoryLimit .CPUCfsQuota}}")
 	if err != nil {
 		return err
 	}
 	if supported != "true" {
-		return errors.New("memory limits are not supported on this machine")
+		return errors.New("memory or CPU limits are not supported on this machine")
 	}
 	return nil
 }
 
-// startContainers starts the stopped nodes in containers, with default settings and a backup
-// location. The image is empty; the binary and the data are mounted at their usual paths.
+// startContainers starts the stopped nodes in containers, with a memory limit, default settings and a
+// backup location.
 func (c *rondoCluster) startContainers(ctx context.Context) error {
+	backupDir := filepath.Join(c.dir, "backups")
+	if err := os.Mkdir(backupDir, 0o755); err != nil {
+		return err
+	}
+	limit := fmt.Sprintf("%dm", containerMiB)
+	return c.runInContainers(ctx, []string{"--memory", limit, "--memory-swap", limit}, "--backup-to", backupDir)
+}
+
+// runInContainers is startNodes with a container for each node, whose limits are flags of Docker. The
+// image is empty; the binary and the data are mounted at their usual paths.
+func (c *rondoCluster) runInContainers(ctx context.Context, limits []string, flags ...string) error {
 	binary, err := exec.LookPath(c.processes[0].Binary)
 	if err != nil {
 		return err
@@ -59,29 +71,24 @@ func (c *rondoCluster) startContainers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	backupDir := filepath.Join(c.dir, "backups")
-	if err := os.Mkdir(backupDir, 0o755); err != nil {
-		return err
-	}
 	emptyTar := make([]byte, 1024)
 	c.image, err = docker(emptyTar, "import", "-")
 	if err != nil {
 		return err
 	}
 
-	limit := fmt.Sprintf("%dm", containerMiB)
 	for _, p := range c.processes {
 		p.Binary = binary
 		p.Prefix = []string{
 			"docker", "run", "--name", containerName(p.Name), "--network", "host",
-			"--memory", limit, "--memory-swap", limit,
 			"--user", fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid()),
 			"--volume", binary + ":" + binary + ":ro",
 			"--volume", c.dir + ":" + c.dir,
-			c.image,
 		}
+		p.Prefix = append(p.Prefix, limits...)
+		p.Prefix = append(p.Prefix, c.image)
 	}
-	if err := c.startNodes(ctx, "--backup-to", backupDir); err != nil {
+	if err := c.startNodes(ctx, flags...); err != nil {
 		return err
 	}
 
@@ -103,7 +110,7 @@ func containerName(nodeName string) string {
 	return fmt.Sprintf("rondo-ycsb-%d-%s", os.Getpid(), nodeName)
 }
 
-// removeContainers removes what startContainers has created, if anything.
+// removeContainers removes what runInContainers has created, if anything.
 func (c *rondoCluster) removeContainers() error {
 	if c.image == "" {
 		return nil

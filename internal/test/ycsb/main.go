@@ -12,6 +12,7 @@
 //   - benchmark.go: the rounds with the small data set, and what each measures
 //   - large.go, batches.go, container.go, page_cache.go: the parts with the large data set
 //   - recovery.go, recovery_report.go: ring changes and catching up, under load
+//   - scale_out.go, scale_out_report.go: clusters of several sizes
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
 //   - cluster.go, rondo.go, etcd.go, gateway.go: the systems and their bindings
 //   - usage.go: CPU time, memory and profiles
@@ -52,6 +53,9 @@ Examples:
   # See what pipelining in Rondo's client gains.
   bin/ycsb -parts throughput -systems rondo,http -rounds 1
 
+  # Compare two builds of Rondo, which take turns.
+  for build in old new old new; do bin/ycsb -parts throughput -systems rondo -rounds 1 -rondo /tmp/$build; done
+
   # Draw the tables and charts again from the saved results.
   bin/ycsb -render
 
@@ -66,8 +70,9 @@ Parts with -large-records, which are loaded once:
   small-cache    uniform reads with a cache of 128 MiB
   container      peak memory in containers of 1 GiB, during a backup; needs Docker
 
-Part with -large-records, on a cluster of its own:
-  recovery       the time of each of -events under each of -loads
+Parts that measure only Rondo:
+  scale-out      workloads A and C on 3, 6 and 12 nodes with the same CPU limit; needs Docker
+  recovery       the time of each of -events under each of -loads, with -large-records
 
 Flags:
 `
@@ -81,6 +86,7 @@ const (
 	partTail       = "tail"
 	partSmallCache = "small-cache"
 	partContainer  = "container"
+	partScaleOut   = "scale-out"
 	partRecovery   = "recovery"
 )
 
@@ -88,7 +94,7 @@ const (
 var (
 	smallParts = []string{partThroughput, partLatency, partKill}
 	largeParts = []string{partLarge, partTail, partSmallCache, partContainer}
-	allParts   = slices.Concat(smallParts, largeParts, []string{partRecovery})
+	allParts   = slices.Concat(smallParts, []string{partScaleOut, partRecovery}, largeParts)
 )
 
 // options holds the flags.
@@ -101,6 +107,8 @@ type options struct {
 	records   int
 	threads   int
 	duration  time.Duration
+
+	scaleDuration time.Duration
 
 	largeRecords  int
 	largeRounds   int
@@ -153,9 +161,9 @@ func run(ctx context.Context, opts options) error {
 		}
 	}
 
-	if opts.selects(partContainer) {
+	if opts.selects(partContainer, partScaleOut) {
 		if err := checkDocker(); err != nil {
-			return fmt.Errorf("the part %s needs Docker; start it, or select other -parts: %w", partContainer, err)
+			return fmt.Errorf("the parts %s and %s need Docker; start it, or select other -parts: %w", partContainer, partScaleOut, err)
 		}
 	}
 
@@ -191,6 +199,15 @@ func measure(ctx context.Context, opts options) error {
 			return err
 		}
 	}
+	if opts.selects(partScaleOut) {
+		measured, err := measureScaleOut(ctx, opts, setting)
+		if err != nil {
+			return fmt.Errorf("part %s: %w", partScaleOut, err)
+		}
+		if err := report(measured); err != nil {
+			return err
+		}
+	}
 	if opts.selects(partRecovery) {
 		measured, err := measureRecovery(ctx, opts, setting)
 		if err != nil {
@@ -220,10 +237,11 @@ func parseFlags(args []string) (options, error) {
 	events := flags.String("events", strings.Join(allEvents, ","), "events of the recovery part; the removal undoes the join, so they need each other")
 	loads := flags.String("loads", strings.Join(allLoads, ","), "client loads of the recovery part; half is half of the highest rate")
 	flags.DurationVar(&opts.awayDuration, "away-duration", time.Minute, "how long a node is down before it catches up, in the recovery part")
-	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records, each time on a new cluster")
+	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records or in the scale-out part, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB in the small data set")
-	flags.IntVar(&opts.threads, "threads", 64, "client threads")
+	flags.IntVar(&opts.threads, "threads", 64, "client threads; in the scale-out part, for each node")
 	flags.DurationVar(&opts.duration, "duration", 3*time.Second, "how long to measure each workload and each rate")
+	flags.DurationVar(&opts.scaleDuration, "scale-duration", 10*time.Second, "how long to measure each workload in the scale-out part")
 	flags.IntVar(&opts.largeRecords, "large-records", 600_000, "records of 1 KB in the large data set")
 	flags.IntVar(&opts.largeRounds, "large-rounds", 2, "how often reads of the large data set are measured")
 	flags.DurationVar(&opts.writeDuration, "write-duration", 25*time.Second, "how long to measure the throughput of workload A with the large data set")
@@ -248,6 +266,8 @@ func parseFlags(args []string) (options, error) {
 		return opts, errors.New("-records and -large-records must be at least 100")
 	case min(opts.duration, opts.writeDuration, opts.tailDuration, opts.awayDuration) < time.Second:
 		return opts, errors.New("-duration, -write-duration, -tail-duration and -away-duration must be at least 1s")
+	case opts.scaleDuration < time.Second:
+		return opts, errors.New("-scale-duration must be at least 1s")
 	case opts.save && opts.profileDir != "":
 		return opts, errors.New("profiling slows the systems down, so -profiles cannot be combined with -save")
 	}
@@ -284,11 +304,12 @@ func parseFlags(args []string) (options, error) {
 func checkCombination(flags *flag.FlagSet, opts options) error {
 	partsOfFlag := map[string][]string{
 		"systems":        smallParts,
-		"rounds":         smallParts,
+		"rounds":         append([]string{partScaleOut}, smallParts...),
+		"scale-duration": {partScaleOut},
 		"records":        smallParts,
 		"workloads":      {partThroughput},
 		"rates":          {partLatency},
-		"profiles":       {partThroughput, partLarge, partSmallCache, partContainer},
+		"profiles":       {partThroughput, partLarge, partSmallCache, partContainer, partScaleOut},
 		"large-records":  slices.Concat(largeParts, []string{partRecovery}),
 		"large-rounds":   {partLarge, partSmallCache},
 		"write-duration": {partLarge, partTail, partContainer},

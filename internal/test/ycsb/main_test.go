@@ -17,6 +17,7 @@ func TestBadFlagsAreRefused(t *testing.T) {
 		"-save -profiles dir":        "cannot be combined with -save",
 		"-profiles dir":              "needs a single one",
 		"-parts large -records 1000": "-records needs throughput or latency or kill",
+		"-scale-duration 5s":         "-scale-duration needs scale-out",
 		"-tail-duration 0s":          "at least 1s",
 		"-systems etcd -workloads e": "cannot run workload E",
 	}

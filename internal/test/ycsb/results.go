@@ -28,6 +28,8 @@ type results struct {
 	Latency    *part[latencyRun]    `json:"latency,omitempty"`
 	Kill       *part[killRun]       `json:"kill,omitempty"`
 
+	ScaleOut *part[scaleRun] `json:"scale_out,omitempty"`
+
 	Large      *part[throughputRun] `json:"large,omitempty"`
 	Tail       *part[tailRun]       `json:"tail,omitempty"`
 	SmallCache *part[throughputRun] `json:"small_cache,omitempty"`
@@ -145,6 +147,7 @@ func publish(docsDir string, measured results) error {
 	saved.Throughput = cmp.Or(measured.Throughput, saved.Throughput)
 	saved.Latency = cmp.Or(measured.Latency, saved.Latency)
 	saved.Kill = cmp.Or(measured.Kill, saved.Kill)
+	saved.ScaleOut = cmp.Or(measured.ScaleOut, saved.ScaleOut)
 	saved.Large = cmp.Or(measured.Large, saved.Large)
 	saved.Tail = cmp.Or(measured.Tail, saved.Tail)
 	saved.SmallCache = cmp.Or(measured.SmallCache, saved.SmallCache)

@@ -122,6 +122,8 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		Latency: &part[latencyRun]{Runs: []latencyRun{{runID: runID{systemRondo, 1}, Rate: 1000, OpsPerSecond: 10}}},
 		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},
 
+		ScaleOut: scaleRuns(),
+
 		Large:      largeRuns(),
 		Tail:       tailRuns(),
 		SmallCache: largeRuns(),

@@ -160,20 +160,30 @@ func sendBatch(ctx context.Context, rondo *client.Client, operations []api.Opera
 }
 
 func (c *rondoCluster) compactions(ctx context.Context) (int, error) {
-	const series = `rondo_leveldb_compactions_total{kind="table"}`
-	total := 0
+	totals, err := c.sumMetrics(ctx, `rondo_leveldb_compactions_total{kind="table"}`)
+	if err != nil {
+		return 0, err
+	}
+	return totals[0], nil
+}
+
+// sumMetrics returns the total over all nodes for each series of counts.
+func (c *rondoCluster) sumMetrics(ctx context.Context, series ...string) ([]int, error) {
+	totals := make([]int, len(series))
 	for _, n := range c.members {
 		page, err := fetch(ctx, n.url+"/metrics")
 		if err != nil {
-			return 0, fmt.Errorf("node %s may have crashed: %w", n.name, err)
+			return nil, fmt.Errorf("node %s may have crashed: %w", n.name, err)
 		}
-		count, err := numberAfter(string(page), series)
-		if err != nil {
-			return 0, fmt.Errorf("metrics of %s: %w", n.name, err)
+		for i, name := range series {
+			count, err := numberAfter(string(page), name)
+			if err != nil {
+				return nil, fmt.Errorf("metrics of %s: %w", n.name, err)
+			}
+			totals[i] += count
 		}
-		total += count
 	}
-	return total, nil
+	return totals, nil
 }
 
 // busiestNode returns the node that coordinates the client's requests.
