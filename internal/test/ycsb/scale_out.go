@@ -7,6 +7,8 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"runtime"
+	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/client"
@@ -17,11 +19,6 @@ const (
 	// nodesShare is the share of the machine that the largest cluster may use. The rest is for the
 	// client, and for the kernel's threads.
 	nodesShare = 0.6
-
-	// cpuPeriod is the period in which Linux enforces a CPU limit. A node that has used its quota
-	// stands still until the period ends. With Docker's 100 ms, every hop of a request would wait that
-	// long.
-	cpuPeriod = 20 * time.Millisecond
 
 	// recordsPerNode times the number of nodes is the size of the data set, so that a node stores
 	// the same amount in every cluster.
@@ -114,10 +111,11 @@ func (r scaleRound) run(ctx context.Context, p *part[scaleRun]) (err error) {
 	if err := r.startAndLoad(ctx, c); err != nil {
 		return err
 	}
-	idleCores, err := measureIdle(ctx, c, r.opts.scaleDuration/2)
+	idleCores, err := coresUsed(ctx, c, 0, r.opts.scaleDuration/2)
 	if err != nil {
 		return err
 	}
+	idleCores /= float64(r.nodes)
 	r.logf("an idle node uses %.2f%% of a core", 100*idleCores)
 	for _, w := range scaleWorkloads {
 		run, err := r.measureWorkload(ctx, c, w)
@@ -135,8 +133,8 @@ func (r scaleRound) startAndLoad(ctx context.Context, c *rondoCluster) error {
 	r.logf("starting containers and loading %d records", r.records())
 	// Go derives GOMAXPROCS from the limit at the start, which it rounds up to at least two cores. This
 	// limit has the same result as the final one, and makes the load faster.
-	loadCores := max(2, math.Ceil(r.limitCores))
-	if err := c.runInContainers(ctx, cpuLimitFlags(loadCores)); err != nil {
+	loadCores := min(max(2, math.Ceil(r.limitCores)), float64(runtime.NumCPU()))
+	if err := c.runInContainers(ctx, []string{cpuLimitFlag(loadCores)}); err != nil {
 		return fmt.Errorf("start the cluster: %w", err)
 	}
 	if err := createBucket(ctx, c.bulk, systemHTTP, hashedKeys); err != nil {
@@ -149,7 +147,7 @@ func (r scaleRound) startAndLoad(ctx context.Context, c *rondoCluster) error {
 		return err
 	}
 
-	update := append([]string{"update"}, cpuLimitFlags(r.limitCores)...)
+	update := []string{"update", cpuLimitFlag(r.limitCores)}
 	for _, n := range c.nodes() {
 		update = append(update, containerName(n.name))
 	}
@@ -157,30 +155,30 @@ func (r scaleRound) startAndLoad(ctx context.Context, c *rondoCluster) error {
 	return err
 }
 
-// cpuLimitFlags returns Docker's flags for a limit of that many cores.
-func cpuLimitFlags(cores float64) []string {
-	period := float64(cpuPeriod.Microseconds())
-	return []string{fmt.Sprintf("--cpu-period=%.0f", period), fmt.Sprintf("--cpu-quota=%.0f", cores*period)}
+// cpuLimitFlag returns Docker's flag for a limit of that many cores.
+func cpuLimitFlag(cores float64) string { return fmt.Sprintf("--cpus=%g", cores) }
+
+// coresUsed returns how many cores the nodes together use during a time that begins after a delay.
+func coresUsed(ctx context.Context, c cluster, delay, duration time.Duration) (float64, error) {
+	var readings []time.Duration
+	for _, wait := range []time.Duration{delay, duration} {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+		usage, err := readCPUUsage(c)
+		if err != nil {
+			return 0, err
+		}
+		readings = append(readings, usage.servers)
+	}
+	return (readings[1] - readings[0]).Seconds() / duration.Seconds(), nil
 }
 
-// measureIdle returns the share of a core that the average node uses.
-func measureIdle(ctx context.Context, c cluster, duration time.Duration) (float64, error) {
-	before, err := readCPUUsage(c)
-	if err != nil {
-		return 0, err
-	}
-	select {
-	case <-time.After(duration):
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	}
-	after, err := readCPUUsage(c)
-	return (after.servers - before.servers).Seconds() / duration.Seconds() / float64(len(c.nodes())), err
-}
-
-// measureWorkload takes the costs per operation from a whole run, because its counters can only be
-// read while the nodes are idle. The throughput leaves out the warm-up, and the end of the run, when
-// only the slowest threads are left.
+// measureWorkload leaves the warm-up out of the throughput and the CPU time, and also the end of the
+// run, when only the slowest threads are left. The counts from the metrics cover the whole run,
+// because a node at its limit would report them late.
 func (r scaleRound) measureWorkload(ctx context.Context, c *rondoCluster, w workload) (scaleRun, error) {
 	generator, err := w.newGenerator(r.records())
 	if err != nil {
@@ -198,18 +196,13 @@ func (r scaleRound) measureWorkload(ctx context.Context, c *rondoCluster, w work
 	if err != nil {
 		return scaleRun{}, err
 	}
-	var (
-		o    outcome
-		used time.Duration
-	)
-	work := func() error {
-		before, err := readCPUUsage(c)
-		if err != nil {
-			return err
-		}
-		o = d.closedLoop(ctx, length)
-		after, err := readCPUUsage(c)
-		used = after.servers - before.servers
+	var o outcome
+	var cores float64
+	work := func() (err error) {
+		var load sync.WaitGroup
+		load.Go(func() { o = d.closedLoop(ctx, length) })
+		cores, err = coresUsed(ctx, c, scaleWarmUp, r.opts.scaleDuration)
+		load.Wait()
 		return errors.Join(err, ctx.Err())
 	}
 	if r.opts.profileDir == "" {
@@ -230,14 +223,15 @@ func (r scaleRound) measureWorkload(ctx context.Context, c *rondoCluster, w work
 		return scaleRun{}, errors.Join(fmt.Errorf("workload %s: no operation succeeded after the warm-up", w.title), o.firstError)
 	}
 
+	rate := float64(len(measured)) / r.opts.scaleDuration.Seconds()
 	operations := float64(len(o.succeeded))
 	run := scaleRun{
 		Nodes:        r.nodes,
 		Round:        r.Round,
 		Workload:     w.name,
 		LimitCores:   r.limitCores,
-		OpsPerSecond: math.Round(float64(len(measured)) / r.opts.scaleDuration.Seconds()),
-		ServerMicros: math.Round(float64(used.Microseconds()) / operations),
+		OpsPerSecond: roundTo(rate, 1),
+		ServerMicros: roundTo(1e6*cores/rate, 1),
 		PeerRequests: roundTo(float64(counts.peerRequests-countsBefore.peerRequests)/operations, 2),
 		Fsyncs:       roundTo(float64(counts.fsyncs-countsBefore.fsyncs)/operations, 2),
 		Failed:       o.failed,

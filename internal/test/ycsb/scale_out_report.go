@@ -69,10 +69,10 @@ func scaleOutSection(p *part[scaleRun]) string {
 	var idle []string
 	for _, rounds := range all[0].bySize {
 		cores := medianOf(rounds, func(r scaleRun) float64 { return r.IdleCores })
-		idle = append(idle, fmt.Sprintf("%.1f%% with %d nodes", 100*cores, rounds[0].Nodes))
+		idle = append(idle, fmt.Sprintf("%.1f%% of a core in a cluster of %d", 100*cores, rounds[0].Nodes))
 	}
 	limit := fmt.Sprintf("Each node is limited to %g cores. The numbers of records and threads are for each node.\n", p.Runs[0].LimitCores)
-	return fmt.Sprintf("%s\nAn idle node uses this share of a core: %s.\n\n%s%s", t, strings.Join(idle, ", "), p.Setting.sentence(), limit)
+	return fmt.Sprintf("%s\nAn idle node uses %s.\n\n%s%s", t, strings.Join(idle, ",\n"), p.Setting.sentence(), limit)
 }
 
 func (s scaleSeries) row(rounds []scaleRun) []string {

@@ -24,7 +24,7 @@ func TestScaleOutTable(t *testing.T) {
 	checkContains(t, scaleOutSection(scaleRuns()),
 		"| A (50% updates) | 3 | 1,500 | | | 100% | 225 | 0.00 | 0.00 | 0 |\n",
 		"| A (50% updates) | 6 | 2,450 | **1.60** | 1.50, 1.70 | 79% | 240 | 2.10 | 0.30 | 3 |\n",
-		"0.5% with 3 nodes, 0.7% with 6 nodes",
+		"0.5% of a core in a cluster of 3,\n0.7% of a core in a cluster of 6.",
 	)
 }
 
