@@ -92,7 +92,7 @@ func writeCharts(dir string, r results) error {
 func throughputChart(p *part[throughputRun]) (chart, error) {
 	workloads := measuredWorkloads(p.Runs)
 	systems := measuredSystems(p.Runs)
-	barWidth := min(48, chartWidth*3/4/vg.Length(len(workloads)*len(systems)))
+	barWidth := min(48, chartWidth*2/3/vg.Length(len(workloads)*len(systems)))
 	c := chart{title: fmt.Sprintf("YCSB with %s records: three nodes and the client on %d cores (higher is better)", formatCount(float64(p.Setting.Records)), p.Setting.Cores)}
 	bars := newPlot("", "Operations per second")
 
