@@ -1,5 +1,7 @@
 package quorum
 
+import "github.com/rondodb/rondo/ring"
+
 // LatencyPressure returns how much slower than usual client operations are on this node: 1 means as
 // usual, and 100 is the maximum. It returns 0 if there have been none for half a second or longer.
 // Background work slows down as the pressure grows. Reads, writes, and replica writes for other
@@ -12,4 +14,10 @@ func (c *Coordinator) LatencyPressure() float64 {
 		return 0
 	}
 	return max(reads, writes, replicaWrites)
+}
+
+// isRingStable reports whether no ring change is moving data, so that a higher latency may become the usual one.
+func (c *Coordinator) isRingStable() bool {
+	layout := c.config.Membership.Layout()
+	return layout == nil || layout.Phase() == ring.Stable
 }

@@ -78,8 +78,8 @@ func (t *target) ringConflictOf(e *request.Error) ringConflict {
 }
 
 // retryUnderNewRing calls attempt until it reports no conflict, and waits between the calls for the
-// ring versions to converge. It gives up after ringWaitTimeout, or when ctx ends. attempt must
-// locate its replicas again each time, and stores its results in variables of the caller.
+// ring versions to converge. It gives up if they have not within ringWaitTimeout, or when ctx ends.
+// attempt must locate its replicas again each time, and stores its results in variables of the caller.
 func (c *Coordinator) retryUnderNewRing(ctx context.Context, attempt func() ringConflict) {
 	var wait ringWait
 	for {

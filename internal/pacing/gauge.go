@@ -25,7 +25,8 @@ type LatencyTracker struct {
 	cap   atomic.Int64 // upper bound for one sample, in nanoseconds; 0 = none yet
 	end   atomic.Int64 // end of this window, in nanoseconds since began; 0 = not started
 
-	began time.Time
+	began   time.Time
+	mayRise func() bool // see NewLatencyTracker; nil means always
 
 	mu       sync.Mutex   // guards the next three fields; taken once per window
 	windows  int          // seen, up to pressureWarmUp
@@ -35,9 +36,11 @@ type LatencyTracker struct {
 	seen     atomic.Bool  // there were operations in the last window
 }
 
-// NewLatencyTracker returns a tracker without samples.
-func NewLatencyTracker() *LatencyTracker {
-	return &LatencyTracker{began: time.Now()}
+// NewLatencyTracker returns a tracker without samples. While mayRise returns false, the baseline does not
+// rise, so that the latency that long background work causes never becomes the usual one. It is called
+// twice a second.
+func NewLatencyTracker(mayRise func() bool) *LatencyTracker {
+	return &LatencyTracker{began: time.Now(), mayRise: mayRise}
 }
 
 // Observe records an operation that started at began and ends now.
@@ -103,7 +106,7 @@ func (g *LatencyTracker) updateAverages(mean float64) {
 		g.recent = g.baseline
 	case mean < g.baseline:
 		g.baseline += (mean - g.baseline) / 16
-	default:
+	case g.mayRise == nil || g.mayRise():
 		g.baseline = min(mean, g.baseline*1.002)
 	}
 	g.recent += (mean - g.recent) / 2

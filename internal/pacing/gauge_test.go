@@ -62,3 +62,18 @@ func TestPressureOfQuickOperations(t *testing.T) {
 	}
 	assert.LessOrEqual(t, p.pressure(now, false), 1.5)
 }
+
+// The latency that a long ring change causes does not become the usual one.
+func TestBaselineCanBeHeld(t *testing.T) {
+	p := NewLatencyTracker(func() bool { return false })
+	now := int64(0)
+	run := func(duration, latency time.Duration) {
+		for range duration / (100 * time.Millisecond) {
+			now += int64(100 * time.Millisecond)
+			p.observe(now, latency)
+		}
+	}
+	run(time.Minute, 10*time.Millisecond)
+	run(time.Hour, 40*time.Millisecond)
+	assert.InDelta(t, 4, p.pressure(now, false), 0.1)
+}

@@ -10,10 +10,10 @@ import (
 type Priority uint8
 
 const (
-	// Maintenance is work that nothing waits for, such as scrubbing, garbage collection and backups.
+	// Maintenance is work that can wait, such as scrubbing, garbage collection and backups.
 	Maintenance Priority = iota
 
-	// Rebalancing moves data that has all its replicas.
+	// Rebalancing moves data that has all its replicas, and deletes it from its former owners.
 	Rebalancing
 
 	// Repair restores lost redundancy.
