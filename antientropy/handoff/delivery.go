@@ -86,6 +86,9 @@ type Delivery struct {
 	self   ring.NodeID
 	wake   pacing.Signal
 
+	// mergeSlots is a semaphore with one entry per received batch that is being merged.
+	mergeSlots chan struct{}
+
 	mu      sync.Mutex
 	paused  bool
 	targets map[ring.NodeID]*targetState
@@ -120,10 +123,11 @@ func (t *targetState) resetBackoff() {
 // New returns a Delivery. It starts no goroutines.
 func New(config Config) *Delivery {
 	d := &Delivery{
-		config:  config,
-		self:    config.Membership.Self(),
-		wake:    pacing.NewSignal(),
-		targets: make(map[ring.NodeID]*targetState),
+		config:     config,
+		self:       config.Membership.Self(),
+		wake:       pacing.NewSignal(),
+		mergeSlots: make(chan struct{}, maxConcurrentMerges),
+		targets:    make(map[ring.NodeID]*targetState),
 	}
 	deliverMethod.Handle(config.RPC, config.Membership.Layout, d.handleDelivery)
 	return d

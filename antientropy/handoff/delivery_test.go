@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -232,6 +233,29 @@ func TestHintsYieldToClients(t *testing.T) {
 			return time.Since(began)
 		}
 		assert.InDelta(t, 2, float64(timeAt(100))/float64(timeAt(1)), 0.2, "slowdown")
+	})
+}
+
+// A node that returns is not flooded, however many nodes have hints for it.
+func TestFewBatchesAreMergedAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestCluster(t, 3, func(c *Config) { c.Store = slowStore{c.Store} })
+		target := p.nodes[p.ids[1]]
+		key := p.ownedBy(1, p.nodes[p.ids[0]], target)[0]
+		target.store.Write(key, "value")
+		object, _, err := target.store.Get(key)
+		require.NoError(t, err)
+
+		began := time.Now()
+		var senders sync.WaitGroup
+		for range 10 * maxConcurrentMerges {
+			senders.Go(func() {
+				_, err := target.storeReceivedObjects(t.Context(), target.Layout(), []message.Object{{Key: key, Data: object}})
+				assert.NoError(t, err)
+			})
+		}
+		senders.Wait()
+		assert.Equal(t, 10*100*time.Microsecond, time.Since(began))
 	})
 }
 

@@ -12,8 +12,8 @@
 //     all current owners instead.
 //
 // One request per target is in flight at a time, so a slow target gets fewer. The sender and the
-// recipient each throttle their own work while their client requests are slow; see pacing.Throttle. After
-// a failed pass, the next one for the same target waits for an exponential backoff (targetState).
+// recipient each throttle their own work while their client requests are slow; see pacing.Throttle.
+// After a failed pass, the next one for the same target waits for an exponential backoff (targetState).
 //
 // # Files
 //

@@ -16,6 +16,10 @@ import (
 // writes have the same limit.
 const maxTimestamp = 280 * 365 * 24 * 3600 * uint64(1e9)
 
+// maxConcurrentMerges limits how many received batches are merged at a time. When a node returns, all
+// others deliver their hints at once, and it has not yet learned its usual latency.
+const maxConcurrentMerges = 2
+
 // handleDelivery stores the objects that another node delivers.
 func (d *Delivery) handleDelivery(ctx context.Context, _ ring.NodeID, layout *ring.Layout, req request) (response, error) {
 	return d.storeReceivedObjects(ctx, layout, req.objects)
@@ -24,21 +28,34 @@ func (d *Delivery) handleDelivery(ctx context.Context, _ ring.NodeID, layout *ri
 // storeReceivedObjects merges objects into the local store. It waits until they are on disk,
 // because the sender then deletes its hints. A rejected object does not affect the others.
 func (d *Delivery) storeReceivedObjects(ctx context.Context, layout *ring.Layout, objects []message.Object) (response, error) {
-	results := make(response, len(objects))
-	storedAny := false
-	task := d.config.Throttle.Begin(pacing.Repair)
-	for i, object := range objects {
-		if err := task.Yield(ctx); err != nil {
-			return nil, err // the sender has stopped waiting, and will retry
-		}
-		results[i] = d.receiveObject(layout, object)
-		storedAny = storedAny || results[i].status == statusStored
+	results, err := d.mergeObjects(ctx, layout, objects)
+	if err != nil {
+		return nil, err // the sender has stopped waiting, and will retry
 	}
-
-	if storedAny {
+	if slices.ContainsFunc(results, func(result objectResult) bool { return result.status == statusStored }) {
 		if err := d.config.Sync(ctx); err != nil {
 			return nil, fmt.Errorf("fsync hinted objects: %w", err)
 		}
+	}
+	return results, nil
+}
+
+// mergeObjects waits for a slot, and merges a batch. It fails only if ctx ends.
+func (d *Delivery) mergeObjects(ctx context.Context, layout *ring.Layout, objects []message.Object) (response, error) {
+	select {
+	case d.mergeSlots <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	defer func() { <-d.mergeSlots }()
+
+	results := make(response, len(objects))
+	task := d.config.Throttle.Begin(pacing.Repair)
+	for i, object := range objects {
+		if err := task.Yield(ctx); err != nil {
+			return nil, err
+		}
+		results[i] = d.receiveObject(layout, object)
 	}
 	return results, nil
 }
