@@ -184,8 +184,8 @@ func (in *instance) sampleClusterState(s *history.ClusterState, store *storage.S
 	s.ReadOnly = ring.ReadOnlyReason(in.Layout())
 	s.DiskFull = store.Full
 	s.Loss = store.DataLoss
-	// A joining node is also excluded from read quorums, but has lost nothing.
-	if store.Restored && store.RecoveringGroups != 0 && s.Stable && s.IsMember {
+	// Partitions that a node gains or hands over are also excluded from read quorums, but it has lost nothing.
+	if store.Restored && s.Stable && in.repairer.RecoveringPartitions() > 0 {
 		s.Loss = "its data directory is an old copy"
 	}
 	s.Damaged = store.CorruptObjects + uint64(in.repairer.RepairTotals().DamagedObjects)

@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/internal/test/poll"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // Every node learns that a peer's disk is full, and reports the cluster as unhealthy.
@@ -29,6 +32,22 @@ func TestHealthOnAFullDisk(t *testing.T) {
 	})
 	assert.Equal(t, "degraded", v.Status)
 	assert.Equal(t, []string{"n3"}, v.FullDisks)
+}
+
+// A node that deletes what it has handed over in a ring change has not lost data.
+func TestHandedOverPartitionIsNoDataLoss(t *testing.T) {
+	t.Parallel()
+	in := startThreeNodes(t).nodes["n1"].currentInstance()
+	group := ring.ReplicaGroup{N: 1}
+	for in.Layout().Owns(in.store.NodeID(), group.Partition, group.N) {
+		group.Partition++
+	}
+	require.NoError(t, in.store.Recovery().SetState([]ring.ReplicaGroup{group}, storage.Evicting, "no longer owned"))
+
+	var state history.ClusterState
+	stats := in.store.Stats()
+	in.sampleClusterState(&state, &stats)
+	assert.Empty(t, state.Loss)
 }
 
 // BenchmarkReading measures the sample that a node takes every second for its metrics history.
