@@ -123,6 +123,7 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},
 
 		ScaleOut: scaleRuns(),
+		Recovery: recoveryRuns(),
 
 		Large:      largeRuns(),
 		Tail:       tailRuns(),
