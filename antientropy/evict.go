@@ -93,7 +93,7 @@ func (r *Repairer) evictHandedOver(ctx context.Context, layout *ring.Layout) err
 	}
 
 	total := 0
-	task := r.config.Throttle.Begin(pacing.Maintenance)
+	task := r.config.Throttle.Begin(pacing.Rebalancing) // a node that leaves waits for this
 	for _, group := range groups {
 		deleted, err := r.deleteGroup(ctx, layout, group, task)
 		if err != nil {

@@ -81,6 +81,10 @@ func (x *exchange) compareLeafObjects() error {
 func (x *exchange) newListsRequest() listsRequest {
 	request := listsRequest{budget: x.responseBudget()}
 	windowLeft := x.window
+	if x.role == rolePendingOwner {
+		// Under a low rate limit, a request should not be larger than its response.
+		windowLeft = min(windowLeft, request.budget/bytesPerListEntry)
+	}
 	for i := 0; windowLeft > 0; i++ {
 		if i == len(x.ranges) {
 			if len(x.leaves) == 0 {

@@ -18,6 +18,9 @@ const (
 	// listWindow is the maximum number of leaves plus digests in one lists request.
 	listWindow = 2048
 
+	// bytesPerListEntry is about the most that one of them adds to the request.
+	bytesPerListEntry = 32
+
 	// minTransferBudget is the fewest bytes that a transfer requests at a time, however low the
 	// operator's rate limit is.
 	minTransferBudget = 4 << 10

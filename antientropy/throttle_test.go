@@ -2,6 +2,7 @@ package antientropy
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -113,4 +114,23 @@ func TestGroupsWithLostOwnersAreTransferredFirst(t *testing.T) {
 	}
 	require.NotZero(t, healthyPostponed, "the test needs more groups than one exchange transfers")
 	assert.Zero(t, min(degradedPostponed, healthyTransferred), "%d groups with all replicas went before %d with a lost one", healthyTransferred, degradedPostponed)
+}
+
+func TestRateFollowsANewLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, _ := newCluster(t, 16, 4, 3, nil)
+		for i := range 3000 {
+			writeTo(t, nodes, testKey(i), strings.Repeat("x", 1000), all)
+		}
+		joining := nodes[3]
+		joining.SetTransferLimit(100_000)
+		adopt(t, start(t, nodes[0].Layout(), nil, nodes...), nodes...)
+		stop := run(t, joining)
+		defer stop()
+
+		time.Sleep(15 * time.Second)
+		joining.SetTransferLimit(10_000)
+		time.Sleep(10 * time.Second)
+		assert.InEpsilon(t, 10_000, joining.TransferStatus().Rate, 0.2)
+	})
 }

@@ -71,7 +71,7 @@ type groupMove struct {
 type transferProgress struct {
 	mu     sync.Mutex
 	status topology.TransferStatus
-	meter  pacing.Meter // received bytes per second
+	meter  pacing.Meter // received bytes per second, since the rate limit was last set
 }
 
 // update calls change with the lock held.
@@ -87,6 +87,13 @@ func (p *transferProgress) addBytes(bytes int) {
 	defer p.mu.Unlock()
 	p.status.Bytes += int64(bytes)
 	p.meter.Add(time.Now(), bytes)
+}
+
+// forgetRate discards the measured rate, which says nothing about the time under another limit.
+func (p *transferProgress) forgetRate() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.meter = pacing.Meter{}
 }
 
 // TransferStatus returns this node's progress in transferring data for a ring change. It is cheap.
@@ -115,6 +122,7 @@ func (r *Repairer) Retired() uint64 { return r.transfer.retiredVersion.Load() }
 // the following ones.
 func (r *Repairer) SetTransferLimit(bytesPerSecond int64) {
 	r.transfer.rateLimit.SetRate(float64(bytesPerSecond))
+	r.transfer.progress.forgetRate()
 }
 
 // advanceTransfer does the part of a ring change that needs no exchange, and publishes the progress.
@@ -124,13 +132,33 @@ func (r *Repairer) advanceTransfer(ctx context.Context) exchangeRole {
 	if layout == nil {
 		return rolePendingOwner
 	}
+	hasJustStarted := r.transfer.layout == nil
 	r.resetTransferForLayout(layout)
 	if layout.Phase() == ring.Stable {
 		r.evictLeftovers(ctx, layout)
 		return roleFormerOwner
 	}
+	if hasJustStarted && len(r.transfer.moves) > 0 {
+		r.countResumedBytes(ctx, layout)
+	}
 	r.updateTransferProgress(ctx, layout)
 	return rolePendingOwner
+}
+
+// countResumedBytes publishes how much of the groups that this node gains it has received before it
+// restarted. Otherwise the progress would begin at zero again, although the transfer does not.
+func (r *Repairer) countResumedBytes(ctx context.Context, layout *ring.Layout) {
+	sizes, err := r.EstimateGroupSizes(ctx)
+	if err != nil {
+		return // the node is stopping
+	}
+	var resumed int64
+	for _, size := range sizes {
+		if isGainingGroup(layout, size.ReplicaGroup, r.self) {
+			resumed += size.Bytes
+		}
+	}
+	r.transfer.progress.update(func(status *topology.TransferStatus) { status.Resumed = resumed })
 }
 
 // resetTransferForLayout recomputes the moves and resets the progress if the ring version has
@@ -154,9 +182,10 @@ func (r *Repairer) resetTransferForLayout(layout *ring.Layout) {
 
 	groups := len(transfer.moves)
 	transfer.progress.update(func(status *topology.TransferStatus) {
-		*status = topology.TransferStatus{Ring: layout.Version(), Groups: groups, Left: groups, Bytes: status.Bytes}
+		*status = topology.TransferStatus{Ring: layout.Version(), Groups: groups, Left: groups, Bytes: status.Bytes, Resumed: status.Resumed}
 		if isNewChange {
 			status.Bytes = 0
+			status.Resumed = 0
 		}
 	})
 	if groups > 0 {

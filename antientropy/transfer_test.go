@@ -618,11 +618,13 @@ func TestTransferResumesAfterRestart(t *testing.T) {
 		stop := run(t, d)
 		synced(t, 20, d)
 		stop()
+		received := d.TransferStatus().Bytes
 		d.reopen(t)
 		nodes[0].network.forgetTraffic()
 		stop = run(t, d)
 		defer stop()
 		synced(t, 5, d)
+		assert.InEpsilon(t, received, d.TransferStatus().Resumed, 0.1, "the progress must not begin at zero again")
 		if messages, _, kinds := nodes[0].network.traffic(); messages != 0 {
 			t.Errorf("messages: got %d (%v), want 0", messages, kinds)
 		}

@@ -36,7 +36,7 @@ type HintSummary struct {
 	Bytes     int64   `json:"bytes"`     // on disk, approximately
 	OldestS   float64 `json:"oldest_s"`  // age of the oldest hint; 0 if there is none
 	Delivered uint64  `json:"delivered"` // since the start of the process
-	// Rate is the number of hints delivered per second, over the last few seconds.
+	// Rate is the number of hints delivered per second, over the last half minute.
 	Rate float64 `json:"rate"`
 	// Error says why delivery is blocked; "" if it is not.
 	Error string `json:"error"`

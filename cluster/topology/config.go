@@ -227,11 +227,14 @@ type TransferStatus struct {
 	Ring      uint64  `json:"Ring"`      // the version that the other fields refer to
 	Groups    int     `json:"Groups"`    // number of replica groups that the node gains
 	Left      int     `json:"Left"`      // of these, not yet complete
-	Bytes     int64   `json:"Bytes"`     // received for these groups since the change began
-	Rate      float64 `json:"Rate"`      // bytes per second, over the last few seconds
+	Bytes     int64   `json:"Bytes"`     // received for these groups since the change began, by this process
+	Rate      float64 `json:"Rate"`      // bytes per second, over the last half minute
 	Leftovers int     `json:"Leftovers"` // replica groups that it holds but no longer owns
 	Kept      int64   `json:"Kept"`      // objects that it holds for other nodes and that may exist nowhere else
 	Error     string  `json:"Error"`     // the last error of the transfer, if any
+
+	// Resumed estimates the bytes of these groups that the node already had when its process started.
+	Resumed int64 `json:"Resumed,omitempty"`
 }
 
 // GroupSize is the estimated size of a replica group on this node.

@@ -234,7 +234,7 @@ func (m *Manager) combineReports(v *view, reports map[ring.NodeID]progressReport
 
 		node := nodeProgress(v, n, rep)
 		p.Nodes = append(p.Nodes, node)
-		p.BytesDone += transfer.Bytes
+		p.BytesDone += node.Received
 		p.Rate += transfer.Rate
 		switch {
 		case stable:
@@ -342,7 +342,7 @@ func nodeProgress(v *view, n Node, p progressReport) api.NodeProgress {
 	out.Retired = n.Progress.Retired
 	out.ReplicaGroupsLeft = p.TransferStatus.Left
 	out.ReplicaGroups = p.TransferStatus.Groups
-	out.Received = p.TransferStatus.Bytes
+	out.Received = p.TransferStatus.Resumed + p.TransferStatus.Bytes
 	out.Rate = p.TransferStatus.Rate
 	out.CleanupReplicaGroups = p.TransferStatus.Leftovers
 	if p.TransferStatus.Rate == 0 {

@@ -189,6 +189,7 @@ func (rep *progressReport) clamp() {
 	f.Left = max(f.Left, 0)
 	f.Leftovers = max(f.Leftovers, 0)
 	f.Bytes = min(max(f.Bytes, 0), maxReceivedBytes)
+	f.Resumed = min(max(f.Resumed, 0), maxReceivedBytes)
 	f.Kept = max(f.Kept, 0)
 	validRate := f.Rate >= 0 && f.Rate < 1e15 // false for NaN
 	if !validRate {
