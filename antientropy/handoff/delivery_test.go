@@ -217,7 +217,7 @@ func (s slowStore) Merge(key ring.Key, object []byte) error {
 	return s.Store.Merge(key, object)
 }
 
-// However slow client requests are on both nodes, delivery keeps half of its speed.
+// However slow client requests are on both nodes, delivery keeps two thirds of its speed.
 func TestHintsYieldToClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		timeAt := func(pressure float64) time.Duration {
@@ -232,7 +232,7 @@ func TestHintsYieldToClients(t *testing.T) {
 			assert.Zero(t, a.left(), "hints left")
 			return time.Since(began)
 		}
-		assert.InDelta(t, 2, float64(timeAt(100))/float64(timeAt(1)), 0.2, "slowdown")
+		assert.InDelta(t, 1.5, float64(timeAt(100))/float64(timeAt(1)), 0.1, "slowdown")
 	})
 }
 

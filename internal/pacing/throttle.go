@@ -24,9 +24,9 @@ const (
 func (p Priority) guaranteedShare() float64 {
 	switch p {
 	case Repair:
-		return 1.0 / 2
+		return 2.0 / 3
 	case Rebalancing:
-		return 1.0 / 3
+		return 1.0 / 2
 	default:
 		return 1.0 / 10
 	}

@@ -27,8 +27,8 @@ func TestPause(t *testing.T) {
 		{"usual latency", 1, Maintenance, work, 0},
 		{"twice the latency", 2, Maintenance, work, 3 * work},
 		{"share of maintenance", maxPressure, Maintenance, work, 9 * work},
-		{"share of rebalancing", maxPressure, Rebalancing, work, 2 * work},
-		{"share of repair", maxPressure, Repair, work, work},
+		{"share of rebalancing", maxPressure, Rebalancing, work, work},
+		{"share of repair", maxPressure, Repair, work, work / 2},
 		{"after waiting for long", maxPressure, Maintenance, time.Minute, maxPause},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestTaskKeepsItsShare(t *testing.T) {
 			time.Sleep(100 * time.Microsecond)
 			require.NoError(t, task.Yield(t.Context()))
 		}
-		assert.Equal(t, 300*time.Millisecond, time.Since(began))
+		assert.Equal(t, 200*time.Millisecond, time.Since(began))
 	})
 }
 
