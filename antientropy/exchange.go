@@ -230,7 +230,9 @@ func (x *exchange) run(groups []ring.ReplicaGroup, onProgress func(api.RepairPro
 	if err := x.compareRoots(groups == nil); err != nil {
 		return err
 	}
-	if x.role != roleOwner {
+	if x.role == roleOwner {
+		x.shuffleRoots()
+	} else {
 		x.postponeExcessGroups()
 	}
 
@@ -253,10 +255,12 @@ func (x *exchange) hasQueuedWork() bool {
 	return len(x.nodes)+len(x.leaves)+len(x.ranges)+x.pushBytes > 0
 }
 
-// sendNextRequest processes one request's worth of the first non-empty queue.
+// sendNextRequest processes one request's worth of a queue. It descends further only when it runs short of
+// leaves, because hinted handoff and other exchanges may repair many of the remaining ones meanwhile, and
+// comparing their hashes is much cheaper than reading them.
 func (x *exchange) sendNextRequest() error {
 	switch {
-	case len(x.nodes) > 0:
+	case len(x.nodes) > 0 && len(x.leaves)+len(x.ranges) < x.window:
 		return x.compareNodes()
 	case len(x.leaves)+len(x.ranges) > 0:
 		return x.compareLeafObjects()

@@ -18,6 +18,9 @@ const (
 	// listWindow is the maximum number of leaves plus digests in one lists request.
 	listWindow = 2048
 
+	// maxNodesRequestBytes limits a nodes request to the hashes of about 8,000 children. See sendNextRequest.
+	maxNodesRequestBytes = 64 << 10
+
 	// bytesPerListEntry is about the most that one of them adds to the request.
 	bytesPerListEntry = 32
 

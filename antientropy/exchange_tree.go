@@ -147,6 +147,15 @@ func (x *exchange) finishOrQueueRoot(groupIndex int, root rootComparison) {
 	x.nodes = append(x.nodes, nodeRef{groupIndex: groupIndex})
 }
 
+// shuffleRoots puts the differing groups in a random order. After an outage, several exchanges repair the same
+// node at once. In the same order, they would all read the same leaves, instead of dividing them.
+func (x *exchange) shuffleRoots() {
+	for i := len(x.nodes) - 1; i > 0; i-- {
+		j := x.random(int64(i) + 1)
+		x.nodes[i], x.nodes[j] = x.nodes[j], x.nodes[i]
+	}
+}
+
 // reasonPostponed is the groupResult.Error of a differing group that is left to a later exchange.
 const reasonPostponed = "postponed"
 
@@ -199,7 +208,7 @@ func (x *exchange) compareNodes() error {
 // newNodesRequest pops inner nodes from the stack until a request is full. It returns the request,
 // and the nodes in the same order.
 func (x *exchange) newNodesRequest() (request nodesRequest, parents []nodeRef, err error) {
-	bytesLeft := maxMessageBytes
+	bytesLeft := maxNodesRequestBytes
 	loadedGroup := -1 // index of the group whose tree is in x.loader
 	for len(x.nodes) > 0 && bytesLeft > 0 {
 		parent := x.nodes[len(x.nodes)-1]

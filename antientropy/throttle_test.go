@@ -1,8 +1,11 @@
 package antientropy
 
 import (
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -33,25 +37,25 @@ func (s slowStore) Merge(key ring.Key, object []byte) error {
 	return s.Store.Merge(key, object)
 }
 
-// However slow client requests are on both nodes, a transfer keeps a third of its speed, and one that
-// restores lost redundancy half.
+// However slow client requests are on both nodes, a transfer keeps half of its speed, and one that
+// restores lost redundancy two thirds.
 func TestTransfersKeepTheirShare(t *testing.T) {
 	for _, test := range []struct {
 		name         string
 		wantSlowdown float64
 		transfer     func(t *testing.T, nodes []*testNode)
 	}{
-		{"join", 3, func(t *testing.T, nodes []*testNode) {
+		{"join", 2, func(t *testing.T, nodes []*testNode) {
 			adopt(t, start(t, nodes[0].Layout(), nil, nodes...), nodes...)
 			nodes[3].advanceAll(t.Context())
 		}},
-		{"replacement", 2, func(t *testing.T, nodes []*testNode) {
+		{"replacement", 1.5, func(t *testing.T, nodes []*testNode) {
 			lost := []ring.NodeID{nodes[2].id}
 			adopt(t, start(t, nodes[0].Layout(), lost, nodes[0], nodes[1], nodes[3]), nodes...)
 			nodes[3].advanceAll(t.Context())
 		}},
-		{"repair by pulling", 2, func(t *testing.T, nodes []*testNode) { mustExchange(t, nodes[1], nodes[0]) }},
-		{"repair by pushing", 2, func(t *testing.T, nodes []*testNode) { mustExchange(t, nodes[0], nodes[1]) }},
+		{"repair by pulling", 1.5, func(t *testing.T, nodes []*testNode) { mustExchange(t, nodes[1], nodes[0]) }},
+		{"repair by pushing", 1.5, func(t *testing.T, nodes []*testNode) { mustExchange(t, nodes[0], nodes[1]) }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			timeAt := func(pressure float64) (took time.Duration) {
@@ -71,7 +75,7 @@ func TestTransfersKeepTheirShare(t *testing.T) {
 			}
 			usual := timeAt(1)
 			require.NotZero(t, usual, "time of the transfer")
-			assert.InDelta(t, test.wantSlowdown, float64(timeAt(100))/float64(usual), 0.25, "slowdown")
+			assert.InDelta(t, test.wantSlowdown, float64(timeAt(100))/float64(usual), 0.15, "slowdown")
 		})
 	}
 }
@@ -132,5 +136,36 @@ func TestRateFollowsANewLimit(t *testing.T) {
 		joining.SetTransferLimit(10_000)
 		time.Sleep(10 * time.Second)
 		assert.InEpsilon(t, 10_000, joining.TransferStatus().Rate, 0.2)
+	})
+}
+
+// Owners that repair a node at the same time divide the work, instead of each sending everything.
+func TestConcurrentExchangesDivideTheWork(t *testing.T) {
+	effort.Require(t, effort.Full)
+	synctest.Test(t, func(t *testing.T) {
+		const objects = 30_000
+		seed := uint64(0)
+		nodes := newNodes(t, 256, 3, func(c *Config) {
+			seed++
+			c.Rand = rand.New(rand.NewPCG(seed, 0))
+			c.Store = slowStore{c.Store}
+		})
+		for i := range objects {
+			nodes[0].write(testKey(i), strings.Repeat("x", 500))
+		}
+		mustExchange(t, nodes[0], nodes[1])
+
+		var read atomic.Int64
+		var exchanges sync.WaitGroup
+		for _, source := range nodes[:2] {
+			exchanges.Go(func() {
+				result, err := source.exchangeWithPeer(t.Context(), nodes[2].id, roleOwner, nil, nil)
+				assert.NoError(t, err)
+				read.Add(result.Read)
+			})
+		}
+		exchanges.Wait()
+		sameEverywhere(t, nodes...)
+		assert.Less(t, read.Load(), int64(objects*3/2), "objects that both sources have read")
 	})
 }

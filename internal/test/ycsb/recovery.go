@@ -149,7 +149,7 @@ func (b *recoveryBenchmark) run(ctx context.Context) ([]recoveryRun, error) {
 			if err != nil {
 				return nil, fmt.Errorf("%s, %s: %w", event, load, err)
 			}
-			log.Printf("  took %.1f s", run.Seconds)
+			log.Printf("  took %.1f s; p99 before and during: %s, %s ms", run.Seconds, formatTenths(run.P99Before), formatTenths(run.P99During))
 			runs = append(runs, run)
 		}
 	}
