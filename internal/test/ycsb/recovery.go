@@ -175,6 +175,10 @@ func (b *recoveryBenchmark) measureEvent(ctx context.Context, event, load string
 	}
 	var before outcome
 	if load != loadIdle {
+		// Compactions that earlier events have left behind would make the baseline look worse than it is.
+		if err := settle(ctx, b.cluster, settleAfterLoad); err != nil {
+			return run, err
+		}
 		before, err = b.runLoadFor(ctx, rate, baselineDuration)
 		if err != nil {
 			return run, err
