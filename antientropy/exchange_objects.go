@@ -90,8 +90,7 @@ func (x *exchange) newListsRequest() listsRequest {
 			if len(x.leaves) == 0 {
 				break
 			}
-			x.ranges = append(x.ranges, x.readLeaf(x.leaves[len(x.leaves)-1]))
-			x.leaves = x.leaves[:len(x.leaves)-1]
+			x.ranges = append(x.ranges, x.readLeaves(x.popLeafBatch())...)
 		}
 
 		local := x.ranges[i]
@@ -116,29 +115,53 @@ func (x *exchange) newListsRequest() listsRequest {
 	return request
 }
 
-// readLeaf returns the readable local objects of a leaf. If the leaf is damaged, it also fails the
-// group and requests a scrub of the partition.
-func (x *exchange) readLeaf(ref leafRef) *leafRange {
-	group := x.groups[ref.groupIndex].ReplicaGroup
-	local := &leafRange{leafRef: ref}
-	local.from, local.to = ring.LeafTokens(ref.leaf)
-	addObject := func(_ int, key ring.Key, _ []byte, digest uint64) bool {
-		local.objects = append(local.objects, localObject{key: key, digest: digest})
+// popLeafBatch removes as many leaves from the stack as one ReadLeaves call can serve, and at least one.
+// Adjacent leaves then share an iterator, which costs more than reading their objects.
+func (x *exchange) popLeafBatch() []leafRef {
+	var batch []leafRef
+	for _, next := range slices.Backward(x.leaves) {
+		if len(batch) > 0 {
+			last := batch[len(batch)-1]
+			if len(batch) == maxLeavesPerSnapshot || next.groupIndex != last.groupIndex || next.leaf <= last.leaf {
+				break
+			}
+		}
+		batch = append(batch, next)
+	}
+	x.leaves = x.leaves[:len(x.leaves)-len(batch)]
+	return batch
+}
+
+// readLeaves returns the readable local objects of each leaf in a batch. If a leaf is damaged, it also
+// fails the group and requests a scrub of the partition.
+func (x *exchange) readLeaves(batch []leafRef) []*leafRange {
+	group := x.groups[batch[0].groupIndex].ReplicaGroup
+	leaves := make([]int, len(batch))
+	ranges := make([]*leafRange, len(batch))
+	for i, ref := range batch {
+		leaves[i] = ref.leaf
+		ranges[i] = &leafRange{leafRef: ref}
+		ranges[i].from, ranges[i].to = ring.LeafTokens(ref.leaf)
+	}
+	addObject := func(i int, key ring.Key, _ []byte, digest uint64) bool {
+		ranges[i].objects = append(ranges[i].objects, localObject{key: key, digest: digest})
+		x.progress.Read++
 		return true
 	}
-	intact, err := x.config.Store.ReadLeaves(group, []int{ref.leaf}, addObject)
-	x.progress.Read += int64(len(local.objects))
-
-	local.intact = err == nil && intact[0]
-	if !local.intact {
-		readError := ""
-		if err != nil {
-			readError = err.Error()
-		}
-		x.scrub.requestEarlyScrub(group.Partition)
-		x.failDamagedLeaf(ref, x.self, readError)
+	intact, err := x.config.Store.ReadLeaves(group, leaves, addObject)
+	readError := ""
+	if err != nil {
+		readError = err.Error()
 	}
-	return local
+
+	for i, local := range ranges {
+		local.intact = err == nil && intact[i]
+		if !local.intact {
+			x.scrub.requestEarlyScrub(group.Partition)
+			x.failDamagedLeaf(local.leafRef, x.self, readError)
+		}
+	}
+	return ranges
 }
 
 // failDamagedLeaf records that a node's leaf is unreadable or, if readError is empty, does not match
