@@ -21,6 +21,10 @@ import (
 const (
 	reclaimInterval = 5 * time.Second // between checks for garbage
 
+	// quietPeriod is how long writes must have been light before garbage is compacted. After a shorter
+	// lull, heavy writes are likely to return, and would have to wait for the compaction.
+	quietPeriod = 30 * time.Second
+
 	// maxCompactionBytes limits the tables that are compacted at once, which needs as much free space.
 	maxCompactionBytes = 32 << 20
 
@@ -107,9 +111,13 @@ func (d *database) hasHeavyWrites(offset int64) bool {
 }
 
 // shouldPauseCompaction reports whether manual compactions must pause because of the writes since a
-// journal offset. goleveldb then compacts automatically. If space is low, manual compactions take priority.
+// journal offset, or within the quietPeriod. goleveldb then compacts automatically. If space is low,
+// manual compactions take priority.
 func (d *DiskSpace) shouldPauseCompaction(offset int64) bool {
-	return d.db.hasHeavyWrites(offset) && !d.volume.isLow()
+	if d.db.hasHeavyWrites(offset) {
+		d.lastHeavyWrites = time.Now()
+	}
+	return time.Since(d.lastHeavyWrites) < quietPeriod && !d.volume.isLow()
 }
 
 // reclaimPartitions compacts runs of partitions of which a quarter is garbage, or a sixteenth if space

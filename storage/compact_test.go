@@ -102,6 +102,9 @@ func TestReclaimingWaitsForHeavyWrites(t *testing.T) {
 		}
 		assert.Greater(t, garbage(), deleted/2, "garbage during the writes")
 
+		time.Sleep(quietPeriod / 2)
+		assert.Greater(t, garbage(), deleted/2, "garbage after a short lull")
+
 		time.Sleep(10 * reclaimInterval)
 		assert.Less(t, garbage(), deleted/2, "garbage after the writes")
 		mustClose(t, s)

@@ -28,7 +28,9 @@ type DiskSpace struct {
 	// extra last element does the same for hints and dropped field indexes. It is set by init.
 	garbage []atomic.Int64
 
-	indexCompactions indexCompactions // used only by runReclaimLoop
+	// These are used only by runReclaimLoop.
+	indexCompactions indexCompactions
+	lastHeavyWrites  time.Time // see shouldPauseCompaction
 }
 
 func (d *DiskSpace) init(partitions int) { d.garbage = make([]atomic.Int64, partitions+1) }
