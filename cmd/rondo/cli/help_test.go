@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -21,21 +22,36 @@ func offlineOutput(t *testing.T, args ...string) string {
 }
 
 func TestVersionFlag(t *testing.T) {
-	assert.Equal(t, "rondo "+node.Version()+"\n", offlineOutput(t, "--version"))
+	output := offlineOutput(t, "--version")
+	assert.Contains(t, output, "rondo "+node.Version()+"\n")
+	assert.Equal(t, offlineOutput(t, "version"), output)
 }
 
 func TestHelpListsCommandsBeforeExitCodes(t *testing.T) {
 	assert.Regexp(t, `(?s)nightly backups.*Run nodes:.*Exit codes`, offlineOutput(t, "--help"))
 }
 
-func TestHelpOfServeIsGroupedAndWrapped(t *testing.T) {
-	help := offlineOutput(t, "serve", "--help")
+// docs/settings.md begins a section wherever the group changes, so each group must be in one piece.
+func TestEverySettingHasAGroup(t *testing.T) {
+	var groups []string
 	for _, setting := range node.Settings() {
-		require.NotEmpty(t, setting.Group, setting.Name)
-		assert.Regexp(t, setting.Group+` flags:\n(.+\n)* {6}--`+setting.Name+" ", help)
+		require.NotEmpty(t, setting.Group, "the group of %s", setting.Name)
+		if slices.Contains(groups, setting.Group) {
+			assert.Equal(t, groups[len(groups)-1], setting.Group, "move %s to the other settings of its group", setting.Name)
+		}
+		groups = append(groups, setting.Group)
 	}
-	for line := range strings.SplitSeq(help, "\n") {
-		assert.LessOrEqual(t, utf8.RuneCountInString(line), 100, line)
+}
+
+func TestHelpOfSettingsIsGroupedAndWrapped(t *testing.T) {
+	for _, args := range [][]string{{"serve", "--help"}, {"config", "print", "--help"}} {
+		help := offlineOutput(t, args...)
+		for _, setting := range node.Settings() {
+			assert.Regexp(t, `\n`+setting.Group+`:\n(.+\n)* {6}--`+setting.Name+" ", help)
+		}
+		for line := range strings.SplitSeq(help, "\n") {
+			assert.LessOrEqual(t, utf8.RuneCountInString(line), 100, line)
+		}
 	}
 }
 

@@ -145,7 +145,12 @@ func examplesBlock(cmd *cobra.Command) string {
 
 func settingsPage() string {
 	page := fmt.Sprintf(settingsIntroduction, generatedNotice)
+	group := ""
 	for _, setting := range node.Settings() {
+		if setting.Group != group {
+			group = setting.Group
+			page += "\n## " + group + "\n\n| setting | variable | default | description |\n| --- | --- | --- | --- |\n"
+		}
 		defaultValue := "none"
 		if setting.Default != "" {
 			defaultValue = "`" + setting.Default + "`"
@@ -207,6 +212,6 @@ variable (´RONDO_MAX_VALUE=1MiB´), or as a key in the TOML file given by ´--c
 (´max-value = "1MiB"´). Flags override the environment, which overrides the file.
 ´rondo config print´ shows the effective values and their sources.
 
-| setting | variable | default | description |
-| --- | --- | --- | --- |
+Most clusters need only the first group, and a [backup location](#backup). To try a setting, pass it
+to [´rondo dev´](commands/nodes.md#rondo-dev).
 `)

@@ -18,7 +18,6 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/cli/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/verify"
-	"github.com/rondodb/rondo/node"
 )
 
 // Main runs one command line and returns its exit code. Commands take their streams and variables
@@ -141,9 +140,12 @@ var localCommands = []string{"serve", "dev", "version"}
 const rootHelp = `Rondo is a leaderless key-value database with tunable consistency. This one
 program is both the server and the client.
 
-To try it, run "rondo dev". In production, run "rondo serve" on each machine.
-The nodes make nightly backups themselves, given --backup-to and
---backup-interval 24h; "rondo job" shows them.`
+To try it, run "rondo dev". That starts three nodes on this machine, and prints
+curl commands and the address of a web console. The client commands find those
+nodes by default; for another cluster, add --node.
+
+In production, run "rondo serve" on each machine. The nodes make nightly backups
+themselves, given --backup-to and --backup-interval 24h; "rondo job" shows them.`
 
 // rootNotes follows the list of commands in "rondo --help".
 const rootNotes = `An empty argument or flag value is an error, unless it is data, such as the
@@ -159,7 +161,7 @@ Exit codes of the client commands, unless a command's help says otherwise:
     5  precondition of a conditional write failed`
 
 const rootExamples = `  rondo dev                                  # a cluster of three nodes
-  rondo put carts alice '{"items":["tea"]}'
+  rondo put carts alice '{"items":["tea"]}'  # in another terminal
   rondo get carts alice
   rondo status`
 
@@ -172,13 +174,13 @@ func newRootCommand(s *shell.Session) *cobra.Command {
 		Use:           "rondo",
 		Short:         "A leaderless key-value database with tunable consistency",
 		Long:          rootHelp + "\n\n" + rootNotes,
-		Version:       node.Version(),
+		Version:       versionText(versionInfo()),
 		Example:       rootExamples,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.Flags().Bool("version", false, "print the version")
-	root.SetVersionTemplate("rondo {{.Version}}\n")
+	root.SetVersionTemplate("{{.Version}}")
 	putNotesLast(root)
 
 	flags := root.PersistentFlags()
@@ -220,11 +222,7 @@ func refuseClientFlags(cmd *cobra.Command, clientFlags *pflag.FlagSet) {
 		if cmd.Flags().Lookup(flag.Name) != nil {
 			return
 		}
-		cmd.Flags().Func(flag.Name, "", func(string) error {
-			return fmt.Errorf("only client commands have this flag; omit it from %q", cmd.CommandPath())
-		})
-		shadow := cmd.Flags().Lookup(flag.Name)
-		shadow.Hidden = true
-		shadow.NoOptDefVal = flag.NoOptDefVal
+		err := fmt.Errorf("only client commands have this flag; omit it from \"rondo %s\"", cmd.Name())
+		shell.AddRefusedFlag(cmd.Flags(), flag.Name, flag.NoOptDefVal == "", err)
 	})
 }

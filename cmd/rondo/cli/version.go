@@ -28,14 +28,18 @@ func newVersionCommand(s *shell.Session) *cobra.Command {
 
 	cmd.RunE = func(*cobra.Command, []string) error {
 		info := versionInfo()
-		text := "rondo " + info["version"] + "\n"
-		if info["revision"] != "" {
-			text += "commit " + info["revision"] + " " + info["time"] + "\n"
-		}
-		text += fmt.Sprintf("%s, %s, HTTP API %s\n", info["go"], info["platform"], info["api"])
-		return s.PrintResult(info, text)
+		return s.PrintResult(info, versionText(info))
 	}
 	return cmd
+}
+
+// versionText returns the output of "rondo version" and "rondo --version".
+func versionText(info map[string]string) string {
+	text := "rondo " + info["version"] + "\n"
+	if info["revision"] != "" {
+		text += "commit " + info["revision"] + " " + info["time"] + "\n"
+	}
+	return text + fmt.Sprintf("%s, %s, HTTP API %s\n", info["go"], info["platform"], info["api"])
 }
 
 // versionInfo describes this build. The keys are the fields of the JSON output.

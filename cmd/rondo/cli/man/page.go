@@ -39,7 +39,7 @@ func page(cmd *cobra.Command, version, date string) string {
 	section("DESCRIPTION", paragraphs(cmp.Or(cmd.Long, cmd.Short)))
 	section("COMMANDS", commandList(cmd))
 	section("ALIASES", escape(strings.Join(cmd.Aliases, ", ")))
-	section("OPTIONS", flagList(cmd.LocalFlags()))
+	section("OPTIONS", groupedFlagList(cmd.LocalFlags()))
 	section("INHERITED OPTIONS", flagList(cmd.InheritedFlags()))
 	section("EXAMPLES", verbatim(cmd.Example))
 	if cmd.HasParent() {
@@ -78,6 +78,19 @@ func commandList(cmd *cobra.Command) string {
 	list := ""
 	for _, sub := range subcommands(cmd) {
 		list += ".TP\n" + reference(sub) + escape(sub.Short)
+	}
+	return list
+}
+
+// groupedFlagList lists flags with a subsection for each group, if there are several.
+func groupedFlagList(flags *pflag.FlagSet) string {
+	groups := shell.GroupFlags(flags)
+	if len(groups) == 1 {
+		return flagList(flags)
+	}
+	list := ""
+	for _, group := range groups {
+		list += ".SS " + escape(group.Title) + flagList(group.Flags)
 	}
 	return list
 }

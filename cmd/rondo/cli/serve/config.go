@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
@@ -96,18 +97,27 @@ func effectiveSettings(s *shell.Session, cmd *cobra.Command) ([]api.ConfigValue,
 	return status.Settings, nil
 }
 
-// addSettingFlags adds a flag for each node setting, and --config.
+// addSettingFlags adds a flag for each node setting, and --config. The help lists them in groups.
 func addSettingFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	for _, setting := range node.Settings() {
-		if setting.IsBool() {
-			flags.Bool(setting.Name, false, setting.Help)
-			continue
-		}
-		flags.Var(&settingFlag{value: setting.Default, placeholder: setting.Placeholder}, setting.Name, setting.Help)
+		flag := AddSettingFlag(flags, setting)
+		flag.Annotations = map[string][]string{shell.FlagGroupAnnotation: {setting.Group}}
 	}
 	flags.Var(&settingFlag{placeholder: "FILE"}, "config", "configuration file in TOML format (env RONDO_CONFIG)")
+	cmd.SetUsageFunc(printGroupedUsage)
+}
+
+// AddSettingFlag adds the flag of a node setting, and returns it. Pass its value to node.LoadConfig,
+// which validates it.
+func AddSettingFlag(flags *pflag.FlagSet, setting node.Setting) *pflag.Flag {
+	if setting.IsBool() {
+		flags.Bool(setting.Name, false, setting.Help)
+	} else {
+		flags.Var(&settingFlag{value: setting.Default, placeholder: setting.Placeholder}, setting.Name, setting.Help)
+	}
+	return flags.Lookup(setting.Name)
 }
 
 // settingFlag implements pflag.Value for a node setting. It only stores the text, which node.LoadConfig

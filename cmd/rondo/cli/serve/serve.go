@@ -74,7 +74,6 @@ func New(s *shell.Session) *cobra.Command {
 		},
 	}
 	addSettingFlags(cmd)
-	cmd.SetUsageFunc(printGroupedUsage)
 	cmd.Flags().StringToStringVar(&relays, rerouteFlag, nil, "for rondo dev: use a relay instead of an address")
 	cmd.Flags().Lookup(rerouteFlag).Hidden = true
 	return cmd

@@ -36,6 +36,18 @@ func AddWaitTimeoutFlag(flags *pflag.FlagSet) *time.Duration {
 	return &timeout
 }
 
+// AddRefusedFlag adds a hidden flag that always fails with err, which should say what to do instead.
+// takesValue is false for a boolean flag.
+func AddRefusedFlag(flags *pflag.FlagSet, name string, takesValue bool, err error) {
+	refuse := func(string) error { return err }
+	if takesValue {
+		flags.Func(name, "", refuse)
+	} else {
+		flags.BoolFunc(name, "", refuse)
+	}
+	flags.Lookup(name).Hidden = true
+}
+
 // RequirePositive returns a usage error if one of the named flags was set to zero or less. The
 // configurations that these flags fill would take 0 for "use the default".
 func RequirePositive(flags *pflag.FlagSet, names ...string) error {
@@ -91,6 +103,36 @@ func AddConsistencyFlags(flags *pflag.FlagSet, requests RequestKinds) *client.Op
 		return err
 	})
 	return options
+}
+
+// FlagGroupAnnotation is the key of a flag annotation whose only value is the title of the flag's group.
+const FlagGroupAnnotation = "group"
+
+// FlagGroup is a section of a list of flags.
+type FlagGroup struct {
+	Title string
+	Flags *pflag.FlagSet
+}
+
+// GroupFlags splits flags by their FlagGroupAnnotation, and keeps their order. The flags without one
+// form the last group, "Other".
+func GroupFlags(flags *pflag.FlagSet) []FlagGroup {
+	var groups []FlagGroup
+	other := &pflag.FlagSet{}
+	flags.VisitAll(func(flag *pflag.Flag) {
+		annotation, hasGroup := flag.Annotations[FlagGroupAnnotation]
+		if !hasGroup {
+			other.AddFlag(flag)
+			return
+		}
+		i := slices.IndexFunc(groups, func(group FlagGroup) bool { return group.Title == annotation[0] })
+		if i < 0 {
+			i = len(groups)
+			groups = append(groups, FlagGroup{Title: annotation[0], Flags: &pflag.FlagSet{}})
+		}
+		groups[i].Flags.AddFlag(flag)
+	})
+	return append(groups, FlagGroup{Title: "Other", Flags: other})
 }
 
 // FlagDoc describes a flag for the manual pages and the reference pages.

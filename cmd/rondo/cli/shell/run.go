@@ -87,7 +87,7 @@ func commandLineError(cmd *cobra.Command, err error) error {
 	if _, err := fmt.Sscanf(message, "unknown flag: --%s", &typed); err == nil {
 		var flagNames []string
 		cmd.Flags().VisitAll(func(flag *pflag.Flag) {
-			if !flag.Hidden {
+			if flag.Usage != "" { // a flag without a description exists only to be refused
 				flagNames = append(flagNames, flag.Name)
 			}
 		})
