@@ -61,14 +61,35 @@ func TestDevRejectsInvalidFlags(t *testing.T) {
 	}
 }
 
-// The nodes receive these variables, as their rejection of an invalid value shows.
-func TestDevPassesSettings(t *testing.T) {
-	for _, variable := range []string{"RONDO_AUDIT", "RONDO_ENCRYPTED_DISKS"} {
-		cmd := exec.Command(os.Args[0], "dev", "--nodes", "1", "--port", "0")
-		cmd.Env = append(os.Environ(), mainVariable+"=1", variable+"=some")
-		out, err := cmd.CombinedOutput()
-		require.Error(t, err)
-		assert.Contains(t, string(out), variable)
+// A setting that the nodes would not honour is an error, before anything is created.
+func TestDevRejectsInvalidSettings(t *testing.T) {
+	for _, test := range []struct{ variable, args, want string }{
+		{args: "--max-valu 1MiB", want: "did you mean --max-value?"},
+		{args: "--max-value 64MiB", want: "--max-value 64MiB is more than the limit"},
+		{args: "--backup-to backups", want: "use /dir, ./dir"},
+		{args: "--http 127.0.0.1:1", want: "use --port and --expose"},
+		{args: "--insecure", want: "use --secure and --expose"},
+		{args: "--secret-file secret", want: "use --secure"},
+		{args: "--anonymous read", want: "add --secure"},
+		{args: "-v --log-level debug", want: "use only one"},
+		{variable: "RONDO_CAHCE=1GiB", want: "RONDO_CAHCE (did you mean RONDO_CACHE?)"},
+		{variable: "RONDO_AUDIT=some", want: `RONDO_AUDIT: "some"`},
+		{variable: "RONDO_JOIN=n1:7072", want: "unset RONDO_JOIN"},
+		{variable: "RONDO_DATA=/data", want: "unset RONDO_DATA"},
+		{variable: "RONDO_HTTP=0.0.0.0:7070", want: "unset RONDO_HTTP"},
+		{variable: "RONDO_CONFIG=rondo.toml", want: "unset RONDO_CONFIG"},
+	} {
+		t.Run(test.variable+test.args, func(t *testing.T) {
+			if name, value, isSet := strings.Cut(test.variable, "="); isSet {
+				t.Setenv(name, value)
+			}
+			// The directory cannot be created, so an attempt to start fails with another exit code.
+			args := append([]string{"dev", "--data", filepath.Join(os.Args[0], "data")}, strings.Fields(test.args)...)
+			var stderr strings.Builder
+			code := Main(t.Context(), args, nil, io.Discard, &stderr, os.LookupEnv)
+			assert.Equal(t, shell.ExitUsage, code)
+			assert.Contains(t, stderr.String(), test.want)
+		})
 	}
 }
 

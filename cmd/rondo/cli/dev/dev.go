@@ -33,6 +33,8 @@ type options struct {
 	secure      bool // use a cluster secret
 	expose      bool // serve the HTTP ports on all interfaces, not only on loopback
 
+	settings map[string]string // for all nodes, by environment variable; see readSettings
+
 	chaos         chaos.Level   // "" = no fault injection
 	faultInterval time.Duration // mean time between faults
 	seed          uint64        // for the sequence of faults
@@ -62,9 +64,16 @@ yourself, that counts as a crash, and the whole cluster stops.
 With --secure, the cluster requires TLS and authentication. The cluster secret
 is in the file "secret" in the data directory.
 
-RONDO_AUDIT selects which requests the nodes log, and RONDO_CORS_ORIGINS which
-web pages may use them. RONDO_ENCRYPTED_DISKS=true lets DynamoDB tables ask for
-encryption. The nodes ignore all other settings in the environment.
+Backups go to "backups" in the data directory, so POST /v1/backups and the
+console's Backups page work at once. To restore into a later cluster, give both
+the same --backup-to, outside their data directories. The later cluster's first
+backup then needs {"force":true}.
+
+The settings of "rondo serve" apply to all nodes. Give them as flags, such as
+--max-value 1MiB, or as variables, such as RONDO_MAX_VALUE=1MiB. Here, --cache
+defaults to 32MiB and --log-level to warn. The settings for names, addresses,
+membership, TLS and shutdown that this command chooses itself are refused, and
+so is a configuration file. --anonymous needs --secure.
 
 With --expose, the HTTP ports and the console listen on all network interfaces.
 Unless you add --secure, anyone who can reach them has full access. The
@@ -88,6 +97,7 @@ violated; otherwise the data and the history are kept.`
 
 const devExamples = `  rondo dev
   rondo dev --nodes 5 --data ./dev-data
+  rondo dev --slow 50ms --backup-interval 1h
   rondo dev --secure                # with TLS and authentication
   rondo dev --regions eu,us         # six nodes, 80 ms between the regions
   rondo dev --regions eu,us:replica --region-delay 150ms
@@ -126,6 +136,7 @@ func New(s *shell.Session) *cobra.Command {
 	flags.Uint64Var(&opts.seed, "seed", 0, "`SEED` for the sequence of faults (default: random)")
 	flags.BoolVar(&opts.verify, "verify", false, "generate load during faults (--chaos=gentle by default), and check the consistency guarantees")
 	flags.DurationVar(&opts.duration, "duration", time.Minute, "`TIME` for which --verify generates load")
+	addSettingFlags(flags)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		opts.chaos = chaos.Level(*chaosLevel)
@@ -151,6 +162,9 @@ func New(s *shell.Session) *cobra.Command {
 		}
 		if err := shell.RequirePositive(flags, "duration", "every"); err != nil {
 			return err
+		}
+		if err := opts.readSettings(s, flags); err != nil {
+			return shell.UsageError(err)
 		}
 
 		signal.Ignore(syscall.SIGPIPE) // "rondo dev | head" must keep running until Ctrl-C

@@ -5,6 +5,7 @@
 // The files:
 //
 //	dev.go         the command and its flags
+//	settings.go    the node settings that it passes on, or refuses
 //	run.go         starts, monitors and stops the nodes
 //	welcome.go     the startup message, with example commands
 //	regions.go     --regions: the simulated link, and the roles of the regions

@@ -19,13 +19,8 @@ import (
 	"github.com/rondodb/rondo/node"
 )
 
-const (
-	startTimeout = 30 * time.Second // for the cluster to become ready
-	cacheSize    = 32 << 20         // bytes of object cache per node
-)
-
-// passedVariables are the only node settings that are taken from the environment.
-var passedVariables = []string{"RONDO_AUDIT", "RONDO_CORS_ORIGINS", "RONDO_ENCRYPTED_DISKS"}
+// startTimeout limits the time for the cluster to become ready.
+const startTimeout = 30 * time.Second
 
 // localCluster is the cluster that "rondo dev" runs.
 type localCluster struct {
@@ -162,15 +157,14 @@ func configureNodes(opts options) ([]*proc.Process, error) {
 		}
 	}
 
-	logLevel := "warn"
-	if opts.verbose {
-		logLevel = "info"
+	variables, err := opts.nodeVariables()
+	if err != nil {
+		return nil, err
 	}
 	var seeds []string
 	for i, n := range nodes {
-		n.Args = []string{"--cache", fmt.Sprint(cacheSize), "--log-level", logLevel}
-		for _, name := range passedVariables {
-			n.Env = append(n.Env, name+"="+os.Getenv(name))
+		for name, value := range variables {
+			n.Env = append(n.Env, name+"="+value)
 		}
 		if opts.regions != nil {
 			n.Region = opts.regions[i/opts.nodes].name
@@ -183,8 +177,6 @@ func configureNodes(opts options) ([]*proc.Process, error) {
 		}
 		if opts.expose {
 			n.HTTPHost = opts.httpHost()
-			// The playground proxies from loopback. Without this, its remote clients could read profiles.
-			n.Args = append(n.Args, "--trusted-proxies", "127.0.0.1")
 		}
 		if opts.expose && !opts.secure {
 			n.Args = append(n.Args, "--insecure")

@@ -89,6 +89,9 @@ Paste into another terminal:
   # show what each replica stores
   curl %[1]s/v1/explain/carts/bob
 
+  # make a backup
+  curl -X POST '%[1]s/v1/backups?wait=1m'
+
 `, urls[0], urls[len(urls)-1])
 }
 
