@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Nothing that a release has offered may disappear or change its type. The lists come from the OpenAPI
-// document and the generated reference pages, which other tests compare with the code.
+// Nothing that a release has offered as stable may disappear or change its type. The lists come from the
+// OpenAPI document and the generated reference pages, which other tests compare with the code.
 func TestGoldenInterfaces(t *testing.T) {
 	root := moduleRoot(t)
 	current := items{}
@@ -26,6 +26,8 @@ func TestGoldenInterfaces(t *testing.T) {
 	current.addTableRows(t, "metric", filepath.Join(root, "docs", "metrics.md"), metricRow)
 	current.addGoPackage(t, filepath.Join(root, "api"))
 	current.addGoPackage(t, filepath.Join(root, "client"))
+
+	maps.DeleteFunc(current, func(item string, _ bool) bool { return previewItem.MatchString(item) })
 
 	// If the form of a source changed, new releases would record nothing from it.
 	for _, example := range []string{
@@ -55,6 +57,14 @@ func TestGoldenInterfaces(t *testing.T) {
 		}
 	}
 }
+
+// previewItem matches the items of the previews in docs/stability.md, which a release does not record.
+var previewItem = regexp.MustCompile(strings.Join([]string{
+	`[Rr]egion|: "(local|each)"$|^go api\.Role(Of|Primary|Replica)\b`,
+	`dynamodb|access[_-]key|AccessKey|encrypted-disks|\.table: |\.Bucket\.Table `,
+	`[Pp]ipelin`,
+	`/v1/digests/|[Ss]ector|^go api\.(Digests|UnknownDigest)\b`,
+}, "|"))
 
 // items is a set of lines of interfaces.txt.
 type items map[string]bool
