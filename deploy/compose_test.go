@@ -4,17 +4,21 @@ package deploy_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/examples"
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
@@ -44,6 +48,31 @@ func (p *project) get(t *testing.T, container, key, want string) {
 	require.NoError(t, err, "get %s", key)
 	require.Equal(t, http.StatusOK, status, "get %s", key)
 	require.Equal(t, want, body, "get %s", key)
+}
+
+// The README's commands for Compose print what it shows. They get the shared image, because building
+// one would pull Go's. e2e.TestReadme runs the other sections.
+func TestReadmeCompose(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	blocks, err := examples.Parse(read(t, "../README.md"))
+	require.NoError(t, err)
+	section := examples.Section(blocks, "Docker Compose")
+	require.NotEmpty(t, section.Commands)
+
+	image := sharedImage(t)
+	ports, err := proc.FreePorts(3)
+	require.NoError(t, err)
+	e.env = []string{"RONDO_IMAGE=" + image, fmt.Sprint("COMPOSE_PROJECT_NAME=rondo", os.Getpid(), "readme")}
+	replacements := []string{"--build", "--no-build"}
+	for i, address := range []string{"localhost:7070", "localhost:7080", "localhost:7090"} {
+		e.env = append(e.env, fmt.Sprintf("RONDO_PORT_%d=%d", i+1, ports[i]))
+		replacements = append(replacements, address, fmt.Sprint("localhost:", ports[i]))
+	}
+	t.Cleanup(func() { e.run(t, "docker", "compose", "-f", "demo/compose.yaml", "down", "-v", "-t", "0") })
+
+	script := strings.NewReplacer(replacements...).Replace(section.Commands)
+	assert.NoError(t, section.CheckOutput(e.run(t, "env", "-C", "..", "bash", "-euo", "pipefail", "-c", script)))
 }
 
 func TestCompose(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +25,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/examples"
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
@@ -221,13 +221,8 @@ func (r *runbook) shell(t *testing.T, script string) string {
 	return r.run(t, slices.Concat(r.asOperator, command)...)
 }
 
-var (
-	shellBlock     = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
-	promisedOutput = regexp.MustCompile(`(?m)# → (.*)$`)
-)
-
 // follow runs the next section, which must have this heading, and returns its commands. They must
-// print what their "→" comments say, in order. "…" matches any text.
+// print what the page shows.
 func (r *runbook) follow(t *testing.T, heading string) string {
 	t.Helper()
 	require.NotEmpty(t, r.sections, "the runbook ends before %q", heading)
@@ -235,20 +230,13 @@ func (r *runbook) follow(t *testing.T, heading string) string {
 	require.Equal(t, heading, found)
 	r.sections = r.sections[1:]
 
-	script := ""
-	for _, block := range shellBlock.FindAllStringSubmatch(text, -1) {
-		script += block[1]
-	}
-	require.NotEmpty(t, script, heading)
+	blocks, err := examples.Parse(text)
+	require.NoError(t, err, heading)
+	section := examples.Join(blocks)
+	require.NotEmpty(t, section.Commands, heading)
 	printDetail(t, heading)
-	output := r.shell(t, script)
-	for _, promise := range promisedOutput.FindAllStringSubmatch(script, -1) {
-		for part := range strings.SplitSeq(promise[1], "…") {
-			require.Contains(t, output, part, heading)
-			_, output, _ = strings.Cut(output, part)
-		}
-	}
-	return script
+	require.NoError(t, section.CheckOutput(r.shell(t, section.Commands)), heading)
+	return section.Commands
 }
 
 // startTimes returns the names and start times of the services' running containers.

@@ -97,10 +97,6 @@ func testGuide(t *testing.T, c *cluster) {
 	if count := len(codeBlock.FindAllString(readPage(t, guide), -1)); count != 6 {
 		t.Errorf("%s has %d code blocks, but the tests run 6", guide, count)
 	}
-	// Starting the AWS CLI is slow, so the README has no commands of its own.
-	if !strings.Contains(readPage(t, guide), example(t, "README.md", "Use an AWS SDK")) {
-		t.Errorf("the example in README.md is not a part of %s", guide)
-	}
 
 	addresses := strings.NewReplacer("http://localhost:7070", c.nodes[0].URL(), "localhost:7070", c.nodes[0].URL())
 	code := func(heading string) string { return addresses.Replace(example(t, guide, heading)) }

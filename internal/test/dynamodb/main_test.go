@@ -7,7 +7,7 @@
 //	main_test.go     clusters, clients and child processes
 //	clients_test.go  the test suites of guregu/dynamo and of testdata/test_boto3.py
 //	users_test.go    signatures, grants and revocation
-//	docs_test.go     the guide, the README and the table of operations
+//	docs_test.go     the guide and the table of operations
 //	faults_test.go   killed nodes, and backup and restore
 package dynamodb
 

@@ -33,11 +33,13 @@ func startDev(t *testing.T, args ...string) *devSession {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
-	s := &devSession{
-		t:     t,
-		cmd:   exec.CommandContext(ctx, binary, append([]string{"dev", "--port", "0"}, args...)...),
-		lines: make(chan string, 1000),
-	}
+	return startDevCommand(t, exec.CommandContext(ctx, binary, append([]string{"dev", "--port", "0"}, args...)...))
+}
+
+// startDevCommand is startDev for any command that runs "rondo dev". The command may compile it first.
+func startDevCommand(t *testing.T, cmd *exec.Cmd) *devSession {
+	t.Helper()
+	s := &devSession{t: t, cmd: cmd, lines: make(chan string, 1000)}
 	s.cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
 	out, err := s.cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -49,15 +51,20 @@ func startDev(t *testing.T, args ...string) *devSession {
 			s.lines <- in.Text()
 		}
 	}()
-	s.data = s.until(`^Rondo is ready: .* Data and logs: (\S+)$`)[1]
+	s.data = s.untilWithin(5*time.Minute, `^Rondo is ready: .* Data and logs: (\S+)$`)[1]
 	return s
 }
 
 // until reads lines until one matches the pattern, and returns the submatches.
 func (s *devSession) until(pattern string) []string {
 	s.t.Helper()
+	return s.untilWithin(30*time.Second, pattern)
+}
+
+func (s *devSession) untilWithin(timeout time.Duration, pattern string) []string {
+	s.t.Helper()
 	want := regexp.MustCompile(pattern)
-	limit := time.After(30 * time.Second)
+	limit := time.After(timeout)
 	for {
 		select {
 		case line, more := <-s.lines:
@@ -69,7 +76,7 @@ func (s *devSession) until(pattern string) []string {
 				return parts
 			}
 		case <-limit:
-			s.t.Fatalf("no line %s in 30 s:\n%s", pattern, s.text.String())
+			s.t.Fatalf("no line %s in %v:\n%s", pattern, timeout, s.text.String())
 		}
 	}
 }

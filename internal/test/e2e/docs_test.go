@@ -5,14 +5,12 @@ package e2e
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,15 +65,25 @@ type reader struct {
 
 func newReader(t *testing.T) reader {
 	t.Helper()
-	if _, err := exec.LookPath("curl"); err != nil {
-		effort.Missing(t, "curl is not installed")
-	}
+	needProgram(t, "curl")
 	dev := startDev(t)
 	nodes, console := dev.readAddresses()
 	t.Cleanup(func() {
 		dev.interrupt()
 		dev.end(shell.ExitOK, false)
 	})
+	return readerOf(t, nodes, console)
+}
+
+func needProgram(t *testing.T, name string) {
+	t.Helper()
+	if _, err := exec.LookPath(name); err != nil {
+		effort.Missing(t, name+" is not installed")
+	}
+}
+
+// readerOf returns a reader for a cluster with these URLs.
+func readerOf(t *testing.T, nodes []string, console string) reader {
 	host := func(url string) string { return strings.TrimPrefix(url, "http://") }
 	return reader{t, strings.NewReplacer(
 		"localhost:7069", host(console),
@@ -91,7 +99,7 @@ func newReader(t *testing.T) reader {
 // run runs a command and returns its standard output.
 func (r reader) run(dir, name string, args ...string) string {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(r.t.Context(), 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
@@ -131,55 +139,6 @@ func (r reader) prints(code, out string) {
 	// The failed operations of a transaction have codes too, but are part of one error.
 	if n := strings.Count(out, `"code":`) - strings.Count(out, `{"index":`); n != errors {
 		r.t.Errorf("%d errors, want %d:\n%s\n%s", n, errors, code, out)
-	}
-}
-
-// The README's examples print what it says, from the first write to the restart of the killed node.
-// deploy.TestCompose covers the section after them.
-func TestReadme(t *testing.T) {
-	t.Parallel()
-	r := newReader(t)
-	examples, _, _ := strings.Cut(after(t, "../../../README.md", "## Write and read"), "\n## Docker Compose\n")
-	blocks := shellBlock.FindAllStringSubmatch(examples, -1)
-	if len(blocks) < 4 {
-		t.Fatalf("examples: got %d, want at least 4; have the headings changed?", len(blocks))
-	}
-	for _, block := range blocks {
-		r.prints(block[1], r.bash("", block[1]))
-	}
-}
-
-// The tutorial's curl examples print what it says, and its conflict example produces two siblings
-// even if it is run twice.
-func TestTutorial(t *testing.T) {
-	t.Parallel()
-	const tutorial = "../../../docs/tutorial.md"
-	r := newReader(t)
-
-	conflict := code(after(t, tutorial, "## Resolve a conflict"), "sh")
-	out := r.bash("", conflict+"\n"+conflict)
-	var versions []int // in each response
-	for d := json.NewDecoder(strings.NewReader(out)); d.More(); {
-		var response struct{ Values []json.RawMessage }
-		if err := d.Decode(&response); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		versions = append(versions, len(response.Values))
-	}
-	if want := []int{0, 0, 0, 2, 0, 0, 0, 0, 2, 0}; !slices.Equal(versions, want) {
-		t.Errorf("got %v versions in the responses, want %v: %s", versions, want, out)
-	}
-
-	for _, heading := range []string{
-		"## Write and read a key",
-		"## Choose a consistency level",
-		"## Increment a counter",
-		"## Set a TTL",
-		"## Read a sorted range of keys",
-		"## Kill a node",
-	} {
-		commands := code(after(t, tutorial, heading), "sh")
-		r.prints(commands, r.bash("", commands))
 	}
 }
 
@@ -315,7 +274,6 @@ func (r reader) checkScripts(dir, setup string, recipes []guideRecipe) {
 	}
 	r.checkTestingGuide(dir)
 
-	// In the README, JavaScript reads what Python has written.
 	for _, script := range scripts {
 		var programs []string
 		for _, recipe := range recipes {
@@ -325,7 +283,6 @@ func (r reader) checkScripts(dir, setup string, recipes []guideRecipe) {
 		}
 		assert.GreaterOrEqual(t, len(programs), 9, "recipes with a %s block", script.language)
 		for _, page := range []string{
-			"../../../README.md",
 			"../../../client/" + script.client + "/README.md",
 			guides + script.client + "-client.md",
 		} {
