@@ -41,6 +41,7 @@ func TestPastingFindsMistakes(t *testing.T) {
 		{interactiveZsh, "flags=$(cat flags); curl $flags"},
 		{interactiveZsh, `curl -d "Hi!there"`},
 		{interactiveBash, `curl -d "Hi!there"`},
+		{interactiveZsh, "docker compose exec -T n1 rondo status"},
 		{interactiveBash, "docker compose exec -T n1 rondo status"},
 	} {
 		commands := mistake.commands + "\n"
@@ -51,9 +52,9 @@ func TestPastingFindsMistakes(t *testing.T) {
 	}
 }
 
-// These shells read no configuration files. They have no terminal, so their line editors are off.
+// These shells skip the user's configuration. zsh's line editor needs a terminal, so it is off.
 var (
-	interactiveBash = []string{"bash", "--norc", "--noediting", "-i"}
+	interactiveBash = []string{"bash", "--norc", "-i"}
 	interactiveZsh  = []string{"zsh", "-f", "+o", "zle", "-i"}
 )
 
