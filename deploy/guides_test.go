@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The requests in the guides' sections "With curl" are alternatives for different situations, so they
+// The guides' requests to an unsecured localhost:7070 are alternatives for different situations, so they
 // cannot run in sequence. Their routes, parameters and bodies must match the API's description.
 func TestCurlRequestsInGuides(t *testing.T) {
 	description, err := openapi3.NewLoader().LoadFromFile("../httpapi/openapi.json")
@@ -25,10 +25,9 @@ func TestCurlRequestsInGuides(t *testing.T) {
 
 	checked := 0
 	for _, page := range pages {
-		_, section, _ := strings.Cut(read(t, page), "\n## With curl\n")
-		section, _, _ = strings.Cut(section, "\n## ")
-		for line := range strings.Lines(section) {
-			if strings.HasPrefix(line, "curl ") {
+		for line := range strings.Lines(read(t, page)) {
+			line = strings.TrimSpace(line)
+			if curlExample.MatchString(line) {
 				t.Run(filepath.Base(page), func(t *testing.T) { checkCurlRequest(t, description, line) })
 				checked++
 			}
@@ -37,11 +36,20 @@ func TestCurlRequestsInGuides(t *testing.T) {
 	assert.GreaterOrEqual(t, checked, 40, "checked requests")
 }
 
+// curlExample matches the lines to check. A URL with a scheme belongs to a secured cluster.
+var curlExample = regexp.MustCompile(`^curl (.* )?'?localhost:7070`)
+
 // curlRequest captures the method, the path with its query, and the body.
 var curlRequest = regexp.MustCompile(`^curl (?:-f )?(?:-X (\w+) )?'?localhost:7070([^\s']+)'?(?: -d '([^']*)')?`)
 
 // exampleNames turns the paths of the examples into those of the description.
-var exampleNames = strings.NewReplacer("carts-of-us", "{bucket}", "carts", "{bucket}", "alice", "{key}")
+var exampleNames = strings.NewReplacer(
+	"carts-of-us", "{bucket}",
+	"carts", "{bucket}",
+	"thumbnails", "{bucket}",
+	"latest", "{id}",
+	"k3v7qd2mxa5e", "{id}",
+)
 
 func checkCurlRequest(t *testing.T, description *openapi3.T, line string) {
 	match := curlRequest.FindStringSubmatch(line)
