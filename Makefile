@@ -9,6 +9,7 @@ SHELL := bash
 GO       ?= go
 TOOL      = $(GO) tool -modfile=internal/tools/go.mod
 TSC      ?= tsc
+MKDOCS   ?= /usr/bin/mkdocs
 PYTHON   ?= /usr/bin/python3
 FUZZTIME ?= 30s
 ROUNDS   ?= 5
@@ -52,9 +53,15 @@ dist: ## build a release in dist/; needs tsc, python3-build, python3-wheel. TAG=
 	$(GO) run ./deploy/dist -out dist -git-tag "$${TAG:-}"
 
 .PHONY: docs
-docs: ## regenerate the reference pages for commands, settings and metrics
+docs: ## regenerate the reference pages for commands, settings and metrics, then build the site
 	$(GO) test ./cmd/rondo/cli -run TestReferencePages -rewrite
 	$(GO) test ./node -run TestMetricsPage -rewrite
+	$(MAKE) site
+
+.PHONY: site
+site: ## build the documentation site in bin/site, and check its links; needs mkdocs-material, python3-markdown-it
+	@command -v $(firstword $(MKDOCS)) > /dev/null || { echo 'mkdocs is missing: run "apt-get install mkdocs-material python3-markdown-it"' >&2; exit 1; }
+	PYTHONDONTWRITEBYTECODE=1 $(MKDOCS) build --strict --config-file internal/tools/site/mkdocs.yml
 
 .PHONY: manifests
 manifests: ## regenerate the Kubernetes manifests from the Helm chart, and the chart's alerts and README

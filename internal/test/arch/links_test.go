@@ -122,6 +122,9 @@ func filesWithExtension(t *testing.T, tree fs.FS, extensions ...string) []string
 		if entry.IsDir() && name != "." && strings.HasPrefix(entry.Name(), ".") {
 			return fs.SkipDir
 		}
+		if name == "bin" {
+			return fs.SkipDir // it may hold a site that was built from older pages
+		}
 		if !entry.IsDir() && slices.Contains(extensions, path.Ext(name)) {
 			files = append(files, name)
 		}
