@@ -303,9 +303,11 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// quickScripts are the scripts that run at the quick level: one for each main kind of fault.
+// quickScripts are the scripts that run at the quick level: one for each main kind of fault, and
+// those that docs/design/dynamo.md tells its readers to run.
 var quickScripts = []string{
-	"failed-fsync", "hints-cut-off", "power-loss-of-all", "ring-join-one", "sloppy-two-of-three-cut", "split-minority",
+	"failed-fsync", "hints-cut-off", "hints-deliver-100", "membership-after-crash", "merkle-only", "paper-figure-3",
+	"power-loss-of-all", "ring-join-one", "sloppy-needs-one-owner", "sloppy-two-of-three-cut", "split-minority",
 }
 
 // TestScripts runs the scenarios in testdata. Each command follows a ">", and is followed by its

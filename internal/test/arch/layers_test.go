@@ -79,6 +79,8 @@ func TestImportsPointDown(t *testing.T) {
 func TestDesignPageShowsTheTree(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join(root, "docs/design/README.md"))
 	require.NoError(t, err)
+	packageTable, err := os.ReadFile(filepath.Join(root, "docs/design/packages.md"))
+	require.NoError(t, err)
 	picture, err := os.ReadFile(filepath.Join(root, "docs/architecture.svg"))
 	require.NoError(t, err)
 
@@ -86,7 +88,7 @@ func TestDesignPageShowsTheTree(t *testing.T) {
 		if strings.HasPrefix(p.name(), testSupport) {
 			continue
 		}
-		assert.True(t, strings.Contains(string(page), "`"+p.name()+"`"), "the package table lacks %s", p.name())
+		assert.True(t, strings.Contains(string(packageTable), "`"+p.name()+"`"), "the package table lacks %s", p.name())
 	}
 	for _, row := range layers {
 		cell := "| `" + strings.Join(row, "`, `") + "` |"
