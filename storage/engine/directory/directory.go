@@ -26,7 +26,7 @@ const (
 	// slots of transactions, and format 5 the precedence of restored versions and longer index entries.
 	Format = 5
 
-	// oldestFormat is that of version 0.1.0, which every later release must read.
+	// oldestFormat is the oldest one that still opens. Builds before 0.1.0 have written it.
 	oldestFormat = 3
 
 	// maxStarts is the length of Identity.Starts.
