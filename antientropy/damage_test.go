@@ -219,3 +219,30 @@ func TestExchangeReportsStoreErrors(t *testing.T) {
 		assert.Len(t, result.Groups, 16, "%s: %d replica groups", name, len(result.Groups))
 	}
 }
+
+// failingLeafStore fails every read that includes one leaf, as a store does after an I/O error.
+type failingLeafStore struct {
+	Store
+	leaf int
+}
+
+func (s failingLeafStore) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
+	if slices.Contains(leaves, s.leaf) {
+		return nil, errors.New("input/output error")
+	}
+	return s.Store.ReadLeaves(group, leaves, yield)
+}
+
+func TestUnreadableLeafDoesNotBlockItsNeighbors(t *testing.T) {
+	nodes := newNodes(t, 4, 3, nil)
+	source, target := nodes[0], nodes[1]
+	for i := range 100 {
+		source.write(testKey(i), "x")
+	}
+	source.Repairer.config.Store = failingLeafStore{Store: source.Repairer.config.Store, leaf: ring.Leaf(testKey(0).Token)}
+
+	result, err := source.exchangeWithPeer(t.Context(), target.id, roleOwner, nil, nil)
+	require.NoError(t, err)
+	assert.Contains(t, result.firstError(nil), "input/output error")
+	assert.Len(t, target.store.Dump(), 99)
+}

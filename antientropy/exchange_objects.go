@@ -140,7 +140,7 @@ func (x *exchange) readLeaves(batch []leafRef) []*leafRange {
 	ranges := make([]*leafRange, len(batch))
 	for i, ref := range batch {
 		leaves[i] = ref.leaf
-		ranges[i] = &leafRange{leafRef: ref}
+		ranges[i] = &leafRange{leafRef: ref, intact: true}
 		ranges[i].from, ranges[i].to = ring.LeafTokens(ref.leaf)
 	}
 	addObject := func(i int, key ring.Key, _ []byte, digest uint64) bool {
@@ -149,18 +149,24 @@ func (x *exchange) readLeaves(batch []leafRef) []*leafRange {
 		return true
 	}
 	intact, err := x.config.Store.ReadLeaves(group, leaves, addObject)
+	if err == nil && !slices.Contains(intact, false) {
+		return ranges
+	}
+
+	if len(batch) > 1 {
+		// Damage in one leaf spoils the whole batch, but must not keep the others from being repaired.
+		for i := range batch {
+			ranges[i] = x.readLeaves(batch[i : i+1])[0]
+		}
+		return ranges
+	}
 	readError := ""
 	if err != nil {
 		readError = err.Error()
 	}
-
-	for i, local := range ranges {
-		local.intact = err == nil && intact[i]
-		if !local.intact {
-			x.scrub.requestEarlyScrub(group.Partition)
-			x.failDamagedLeaf(local.leafRef, x.self, readError)
-		}
-	}
+	ranges[0].intact = false
+	x.scrub.requestEarlyScrub(group.Partition)
+	x.failDamagedLeaf(batch[0], x.self, readError)
 	return ranges
 }
 

@@ -18,11 +18,11 @@ const (
 	// listWindow is the maximum number of leaves plus digests in one lists request.
 	listWindow = 2048
 
+	// bytesPerListEntry is about the most that a leaf or a digest adds to a lists request.
+	bytesPerListEntry = 32
+
 	// maxNodesRequestBytes limits a nodes request to the hashes of about 8,000 children. See sendNextRequest.
 	maxNodesRequestBytes = 64 << 10
-
-	// bytesPerListEntry is about the most that one of them adds to the request.
-	bytesPerListEntry = 32
 
 	// minTransferBudget is the fewest bytes that a transfer requests at a time, however low the
 	// operator's rate limit is.
