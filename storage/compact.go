@@ -198,7 +198,7 @@ func (d *DiskSpace) compactInSteps(ranges []util.Range) (offset int64, err error
 		}
 		ranges = ranges[1:]
 
-		for d.shouldPauseCompaction(offset) {
+		for len(ranges) > 0 && d.shouldPauseCompaction(offset) {
 			offset = d.db.disk.JournalOffset()
 			if !d.db.sleep(reclaimInterval) {
 				return offset, ErrClosed
