@@ -154,7 +154,8 @@ func TestLagOutlivesTheCoordinator(t *testing.T) {
 		l.run(15 * time.Second)
 		l.writer = ""
 		l.do("crash n1", "wait 10s", "heal", "slow-region eu 200ms")
-		l.want("catching up", l.run(40*time.Second), 30*time.Second, 65*time.Second)
+		// Only the 25 s of the outage are certain, because the order of the repair is random.
+		l.want("catching up", l.run(40*time.Second), 25*time.Second, 65*time.Second)
 		l.want("caught up", l.sample(), 0, time.Second)
 	})
 }
