@@ -36,7 +36,7 @@ func (r *fakeRing) PlanChange(ctx context.Context, c api.RingChange) (*api.RingP
 	if r.plan != nil {
 		return r.plan(ctx, c)
 	}
-	if len(c.Add)+len(c.Remove)+len(c.Replace)+len(c.Set)+len(c.Regions) == 0 && c.Promote == "" {
+	if len(c.Add)+len(c.Remove)+len(c.Replace)+len(c.Set)+len(c.Regions) == 0 && c.Promote == "" && !c.Rebuild {
 		return nil, &topology.Error{Code: topology.Invalid, Detail: "an empty change"}
 	}
 	named := slices.Concat(c.Add, c.Remove)
