@@ -350,6 +350,9 @@ func (c chart) drawLegend(canvas draw.Canvas, y vg.Length) {
 		widestFallbackFont = 1.2
 	)
 	style := textStyle(10)
+	if len(c.legend) > 4 {
+		style = textStyle(8.5) // or the row would be wider than the chart
+	}
 	x := canvas.Min.X
 	for _, entry := range c.legend {
 		box := draw.Canvas{
