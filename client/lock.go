@@ -50,6 +50,10 @@ type Lock struct {
 	creation    lockWrite
 	latest      *lockWrite // the last write that was sent; nil if there is none
 
+	// unfinishedCreation gets the result of an attempt that has outlasted the caller's context. That attempt
+	// owns the fields above until then.
+	unfinishedCreation <-chan error
+
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when renewLoop has returned
@@ -60,7 +64,8 @@ type Lock struct {
 // lockWrite is a write of a lock's key, which can be sent again until its outcome is known.
 type lockWrite struct {
 	idempotentWrite
-	request Request
+	request  Request
+	deadline time.Time // of the latest attempt
 }
 
 // Lock blocks until it has acquired the lock, by creating the key with value, which should identify
@@ -69,8 +74,8 @@ type lockWrite struct {
 //
 // ctx limits only the wait, not how long the lock is held, and Config.Timeout only each attempt. Lock
 // keeps waiting through temporary errors. Clients that have waited longer usually go first, but the
-// order is not strict. If Lock fails after an attempt that may have created the key, the client deletes
-// that in the background, and Close waits for it.
+// order is not strict. If Lock fails during or after an attempt that may create the key, the client
+// finishes that attempt and deletes the key in the background, and Close waits for both.
 //
 // Lock refuses the options IfAbsent, IfMatch, Context, ReturnValue and FullReceipt, and NoExpiry.
 func (c *Client) Lock(ctx context.Context, bucket, key string, value []byte) (*Lock, error) {
@@ -213,27 +218,49 @@ func (l *Lock) tryAcquire(ctx context.Context) error {
 	return nil
 }
 
+// create makes one attempt to create the key.
+//
+// If ctx ends first, the attempt continues, and abandon takes it over. Its response then usually says
+// whether it took the lock. An interrupted attempt would need a replay, which can overtake it, and which
+// takes a free lock that nobody wants.
 func (l *Lock) create(ctx context.Context) error {
-	deadline, err := l.caller.admit(ctx)
+	detached := context.WithoutCancel(ctx)
+	deadline := l.caller.newCall(detached).deadline
+	err := l.admitCreation(ctx)
 	if e, ok := errors.AsType[*Error](err); ok && l.creation.uncertain {
 		e.markUncertain(l.creation.request)
 	}
 	if err != nil {
 		return err
 	}
-	err = l.send(ctx, deadline, &l.creation)
-	l.client.limiters.requests.release(err)
+
+	result := make(chan error, 1)
+	go func() {
+		err := l.send(detached, deadline, &l.creation)
+		l.client.limiters.requests.release(err)
+		result <- err
+	}()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		l.unfinishedCreation = result
+		return noResponseError("the cluster", l.put, CodeNoAnswer, context.Cause(ctx))
+	}
+}
+
+// admitCreation takes a slot of limiters.requests, unless ctx has ended.
+func (l *Lock) admitCreation(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return notSentError(context.Cause(ctx))
+	}
+	_, err := l.caller.admit(ctx)
 	return err
 }
 
 // abandon ends a failed acquisition. If that may have created the key, which would block everyone for a
 // whole lease, it deletes the key in the background.
 func (l *Lock) abandon(ctx context.Context) {
-	mayOwnKey := l.revision != "" || l.latest != nil && l.latest.uncertain
-	if !mayOwnKey {
-		l.client.senders.release(l.sender)
-		return
-	}
 	done := make(chan struct{})
 	l.client.cleanups.Store(done, nil)
 	go func() {
@@ -241,8 +268,28 @@ func (l *Lock) abandon(ctx context.Context) {
 		defer l.client.cleanups.Delete(done)
 		defer l.client.senders.release(l.sender)
 		// The caller already has an error. After another one, the lease expires.
-		_ = l.deleteKey(context.WithoutCancel(ctx))
+		_ = l.undoAcquisition(context.WithoutCancel(ctx))
 	}()
+}
+
+func (l *Lock) undoAcquisition(ctx context.Context) error {
+	if l.unfinishedCreation != nil {
+		<-l.unfinishedCreation // its outcome is in the fields of l
+	}
+	mayOwnKey := l.revision != "" || l.latest != nil && l.latest.uncertain
+	if !mayOwnKey {
+		return nil
+	}
+
+	latestStart := l.creation.deadline.Add(deadlineMargin)
+	err := l.deleteKey(ctx)
+	if !IsPreconditionFailed(err) || !l.creation.uncertain {
+		return err
+	}
+	// Another client holds the lock. After its release, a delayed attempt can still create the key, for as
+	// long as nodes accept the attempt's deadline.
+	time.Sleep(time.Until(latestStart))
+	return l.deleteKey(ctx)
 }
 
 // awaitRelease long-polls the key, and returns when it is worth trying to take it again.
@@ -330,7 +377,7 @@ func (l *Lock) release() error {
 func (l *Lock) deleteKey(ctx context.Context) error {
 	deadline := time.Now().Add(min(l.renewAfter(), l.caller.timeLimit()))
 	if l.latest.uncertain {
-		// Its replay reveals the revision, and keeps a delayed attempt from being applied later.
+		// Its replay reveals the revision. If the replay is applied, a delayed attempt no longer can be.
 		if err := l.sendUntilAnswered(ctx, deadline, l.latest); err != nil {
 			return err
 		}
@@ -375,6 +422,7 @@ func (l *Lock) send(ctx context.Context, deadline time.Time, write *lockWrite) e
 		deadline = limit
 	}
 	l.latest = write
+	write.deadline = deadline
 	var written api.Object
 	if err := l.client.retryIdempotentWrite(ctx, deadline, &write.idempotentWrite, write.request, &written); err != nil {
 		return err

@@ -222,6 +222,76 @@ func TestAbandonedLockIsDeleted(t *testing.T) {
 	})
 }
 
+// The attempt of a caller that gives up is delayed, and the holder releases the lock meanwhile. A replay
+// that overtook the attempt would be refused, and nobody would delete the key that the attempt creates.
+func TestDelayedAttemptLeavesNoLock(t *testing.T) {
+	const (
+		delay    = 500 * time.Millisecond
+		patience = 100 * time.Millisecond
+	)
+	synctest.Test(t, func(t *testing.T) {
+		s := newRegister()
+		holder, err := cluster(t, s.ServeHTTP).Lock(t.Context(), "locks", "report", nil)
+		require.NoError(t, err)
+		var requests atomic.Int64
+		waiter := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			if requests.Add(1) == 1 {
+				time.Sleep(delay)
+			}
+			s.ServeHTTP(w, r)
+		})
+
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		_, err = waiter.Lock(ctx, "locks", "report", nil)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		time.Sleep(patience)
+		require.NoError(t, holder.Unlock())
+		time.Sleep(2 * delay)
+
+		assert.Equal(t, 4, s.last, "the holder and the waiter must each create and delete the key")
+		assert.Zero(t, s.revision)
+	})
+}
+
+// An attempt waits in a paused node, and another node refuses its replay. The first node resumes after the
+// holder has released the lock.
+func TestAttemptInAPausedNodeLeavesNoLock(t *testing.T) {
+	const (
+		patience = 100 * time.Millisecond
+		release  = 3 * time.Second
+		pause    = 4 * time.Second
+	)
+	synctest.Test(t, func(t *testing.T) {
+		s := newRegister()
+		holder, err := cluster(t, s.ServeHTTP).Lock(t.Context(), "locks", "report", nil)
+		require.NoError(t, err)
+		waiter := cluster(t, after(pause, s.ServeHTTP), s.ServeHTTP)
+
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		_, err = waiter.Lock(ctx, "locks", "report", nil)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		time.Sleep(release)
+		require.NoError(t, holder.Unlock())
+		time.Sleep(defaultLease / 3)
+
+		assert.Equal(t, 4, s.last, "the holder and the waiter must each create and delete the key")
+		assert.Zero(t, s.revision)
+	})
+}
+
+func TestCanceledCallerDoesNotTryALock(t *testing.T) {
+	inMemory(t, func(t *testing.T, s *register, c *Client) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err := c.TryLock(ctx, "locks", "report", nil)
+		assert.ErrorIs(t, err, context.Canceled)
+		c.Close()
+		assert.Zero(t, s.last)
+	})
+}
+
 func TestTryLock(t *testing.T) {
 	inMemory(t, func(t *testing.T, s *register, c *Client) {
 		lock, err := c.TryLock(t.Context(), "locks", "report", nil)
