@@ -277,8 +277,9 @@ func parseNodeURL(s, scheme string) (*url.URL, error) {
 }
 
 // Close closes idle connections, including those of clients derived from this one. It does not
-// interrupt requests: a pipeline is closed when its calls have ended. If a failed call of Lock may have
-// created its key, Close first waits until the client has tried to delete that.
+// interrupt requests: a pipeline is closed when its calls have ended. If a failed call of Lock or TryLock
+// may have created its key, or still may, Close first waits until the client has tried to delete that. This
+// can take seconds if a node does not respond, but no longer than the lock's TTL plus 2 s.
 func (c *Client) Close() {
 	for done := range c.cleanups.Range {
 		<-done.(chan struct{})

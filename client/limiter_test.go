@@ -47,6 +47,17 @@ func TestMovingQueueDoesNotUseUpTheDefaultLimit(t *testing.T) {
 	})
 }
 
+func TestMovingQueueDoesNotUseUpTheTimeOfTryLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := withOneSlot(t, after(time.Second, respond(200, `{"context":"7"}`)))
+		go burst(t.Context(), c, 40)
+		synctest.Wait()
+		lock, err := c.TryLock(t.Context(), "locks", "report", nil)
+		require.NoError(t, err)
+		assert.NoError(t, lock.Unlock())
+	})
+}
+
 func TestTimeoutIncludesTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := withOneSlot(t, after(700*time.Millisecond, respond(200, `{}`)))

@@ -224,9 +224,7 @@ func (l *Lock) tryAcquire(ctx context.Context) error {
 // whether it took the lock. An interrupted attempt would need a replay, which can overtake it, and which
 // takes a free lock that nobody wants.
 func (l *Lock) create(ctx context.Context) error {
-	detached := context.WithoutCancel(ctx)
-	deadline := l.caller.newCall(detached).deadline
-	err := l.admitCreation(ctx)
+	deadline, err := l.admitCreation(ctx)
 	if e, ok := errors.AsType[*Error](err); ok && l.creation.uncertain {
 		e.markUncertain(l.creation.request)
 	}
@@ -236,7 +234,7 @@ func (l *Lock) create(ctx context.Context) error {
 
 	result := make(chan error, 1)
 	go func() {
-		err := l.send(detached, deadline, &l.creation)
+		err := l.send(context.WithoutCancel(ctx), deadline, &l.creation)
 		l.client.limiters.requests.release(err)
 		result <- err
 	}()
@@ -249,13 +247,17 @@ func (l *Lock) create(ctx context.Context) error {
 	}
 }
 
-// admitCreation takes a slot of limiters.requests, unless ctx has ended.
-func (l *Lock) admitCreation(ctx context.Context) error {
+// admitCreation takes a slot of limiters.requests, unless ctx has ended, and returns the deadline of the
+// attempt.
+func (l *Lock) admitCreation(ctx context.Context) (time.Time, error) {
 	if ctx.Err() != nil {
-		return notSentError(context.Cause(ctx))
+		return time.Time{}, notSentError(context.Cause(ctx))
 	}
-	_, err := l.caller.admit(ctx)
-	return err
+	deadline, err := l.caller.admit(ctx)
+	if l.caller.timeout == 0 {
+		deadline = time.Now().Add(defaultTimeout) // not that of ctx, which the attempt may outlast
+	}
+	return deadline, err
 }
 
 // abandon ends a failed acquisition. If that may have created the key, which would block everyone for a
@@ -272,6 +274,7 @@ func (l *Lock) abandon(ctx context.Context) {
 	}()
 }
 
+// undoAcquisition deletes the key if an attempt has created it, or still does.
 func (l *Lock) undoAcquisition(ctx context.Context) error {
 	if l.unfinishedCreation != nil {
 		<-l.unfinishedCreation // its outcome is in the fields of l
