@@ -238,6 +238,8 @@ func (s *scenario) canceledLock() {
 	s.open(p.urls[0])
 	p.writes.next(applied(s.cancelCommand))
 	s.fail(s.command("lock", linearizable, "me").with(Options{TTLMS: longLease.Milliseconds()}))
+	// A client that lets its attempt finish would otherwise wait half a minute for the response.
+	p.servers[0].CloseClientConnections()
 	poll.Until(s, "the release of the lock", patience, pollTick, func() error {
 		return poll.Equal(0, len(s.stored(linearizable, s.key)))
 	})
