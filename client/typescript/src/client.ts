@@ -283,7 +283,8 @@ export class Client {
    * Waits until it has created a key of a linearizable bucket, even through temporary errors: timeoutMs
    * limits only each attempt. The lease is renewed until `unlock`, as long as the event loop is not blocked.
    *
-   * If it fails after an attempt that may have created the key, it deletes that in the background.
+   * If it fails during or after an attempt that may create the key, it finishes that attempt and deletes the
+   * key in the background. That keeps Node.js running, for no longer than the TTL plus 2 s.
    */
   async lock(bucket: string, key: Key, options: LockOptions = {}): Promise<Lock> {
     const lock = this.#newLock(bucket, key, options);

@@ -1,5 +1,6 @@
 // All times in this file are those of performance.now().
 
+import { onAbort } from "./abort.js";
 import type { WireEntry } from "./entry.js";
 import { aborted, asResult, invalidArgument, LockHeldError, LockLostError, RondoError } from "./errors.js";
 import { IdempotentWrite, isIdempotencyKeyRejected, type Sender } from "./idempotency.js";
@@ -7,7 +8,7 @@ import type { Call } from "./limiter.js";
 import { queryOf } from "./options.js";
 import { markUncertain, type Request } from "./request.js";
 import { MAX_BACKOFF_MS, sleep, waitToRetry } from "./retry.js";
-import type { Reply, Transport } from "./transport.js";
+import { DEADLINE_MARGIN_MS, type Reply, type Transport } from "./transport.js";
 import type { EncodedValue } from "./values.js";
 
 const DEFAULT_LEASE_MS = 30_000;
@@ -33,6 +34,8 @@ export interface Streak {
 interface LockWrite {
   request: Request;
   state: IdempotentWrite;
+  /** The deadline of the latest attempt. */
+  until: number;
 }
 
 /** A lease-based distributed lock. See Client.lock. */
@@ -56,6 +59,8 @@ export class Lock {
   /** The last write that was sent. */
   #latest: LockWrite | undefined;
   #streakBegan = 0;
+  /** The last attempt to create the key, which can outlast the caller's wait. It is never rejected. */
+  #creating: Promise<void> | undefined;
   #renewing: Promise<void> | undefined;
   #unlocking: Promise<RondoError | undefined> | undefined;
 
@@ -120,14 +125,27 @@ export class Lock {
     } catch (error) {
       // The key may be ours, and would block everyone for a whole lease. The caller need not wait for its
       // deletion, and already has an error. After another one, the lease expires.
-      const mayOwnKey = this.#revision !== "" || this.#latest?.state.uncertain;
-      const deletion = mayOwnKey ? this.#deleteKey() : Promise.resolve();
-      void deletion.finally(() => this.#transport.senders.release(this.#sender));
+      void this.#undoAcquisition().finally(() => this.#transport.senders.release(this.#sender));
       throw error;
     }
     this.#streakBegan ||= performance.now();
     this.#renewing = this.#renew();
     return undefined;
+  }
+
+  /** Deletes the key if an attempt has created it, or still does. */
+  async #undoAcquisition(): Promise<void> {
+    await this.#creating;
+    const mayOwnKey = this.#revision !== "" || this.#latest?.state.uncertain;
+    if (!mayOwnKey) return;
+
+    const latestStart = this.#creation.until + DEADLINE_MARGIN_MS;
+    const error = await this.#deleteKey();
+    if (error?.code !== "precondition_failed" || !this.#creation.state.uncertain) return;
+    // Another client holds the lock. After its release, a delayed attempt can still create the key, for as
+    // long as nodes accept the attempt's deadline.
+    await sleep(latestStart - performance.now());
+    await this.#deleteKey();
   }
 
   async #waitAndCreate(signal: AbortSignal | undefined): Promise<void> {
@@ -163,8 +181,7 @@ export class Lock {
   }
 
   async #tryAcquire(signal: AbortSignal | undefined): Promise<void> {
-    const call = this.#transport.newCall(signal);
-    await this.#transport.requests.run(call, () => this.#send(this.#creation, call));
+    await this.#create(signal);
     this.#token = BigInt(this.#revision);
     // The answer may be the replay of a much earlier attempt, whose key has expired or soon will.
     // Only a renewal proves that the lock is still ours.
@@ -172,6 +189,23 @@ export class Lock {
       const error = await this.#writeIfUnchanged(this.#put, { until: performance.now() + this.#ttl, signal });
       if (error) throw markUncertain(error);
     }
+  }
+
+  /**
+   * Makes one attempt to create the key. If the signal is aborted first, the attempt continues, and its
+   * response usually says whether it took the lock. An interrupted attempt would need a replay, which can
+   * overtake it, and which takes a free lock that nobody wants.
+   */
+  #create(signal: AbortSignal | undefined): Promise<void> {
+    const call = this.#transport.newCall(signal);
+    return new Promise((resolve, reject) => {
+      const send = () => {
+        if (signal?.aborted) throw aborted(signal); // just after the call got its slot
+        const stopListening = onAbort(signal, () => reject(markUncertain(aborted(signal!))));
+        return this.#send(this.#creation, { until: call.until }).finally(stopListening);
+      };
+      this.#creating = this.#transport.requests.run(call, send).then(resolve, reject);
+    });
   }
 
   /** Long-polls the key, and returns when it is worth trying to take it again. */
@@ -241,7 +275,7 @@ export class Lock {
   async #deleteKey(): Promise<RondoError | undefined> {
     const call = { until: performance.now() + Math.min(this.#renewAfter, this.#transport.timeLimitMs) };
     if (this.#latest?.state.uncertain) {
-      // Its replay reveals the revision, and keeps a delayed attempt from being applied later.
+      // Its replay reveals the revision. If the replay is applied, a delayed attempt no longer can be.
       const error = await this.#sendUntilAnswered(this.#latest, call);
       if (error) return error;
     }
@@ -250,7 +284,7 @@ export class Lock {
 
   #newWrite(request: Request, condition: Record<string, string>): LockWrite {
     const headers = { ...request.headers, ...condition };
-    return { request: { ...request, headers }, state: new IdempotentWrite(this.#transport, this.#sender) };
+    return { request: { ...request, headers }, state: new IdempotentWrite(this.#transport, this.#sender), until: 0 };
   }
 
   /** Writes or deletes the key if it still has our revision. */
@@ -271,6 +305,7 @@ export class Lock {
   async #send(write: LockWrite, call: Call): Promise<undefined> {
     const until = Math.min(performance.now() + this.#attemptTimeout, call.until);
     this.#latest = write;
+    write.until = until;
     const { body } = await write.state.send<WireEntry>(write.request, { until, signal: call.signal });
     write.state.uncertain = false;
     this.#revision = body.context;

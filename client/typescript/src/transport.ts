@@ -20,7 +20,7 @@ const MAX_ANSWER_TIME_MS = 2000;
 const MAX_TIME_LIMIT_MS = 365 * 24 * 3_600_000;
 const DEFAULT_MAX_IN_FLIGHT = 64;
 /** Exceeds the error of Node.clockOffset, so that no node ends a write for which its caller still waits. */
-const DEADLINE_MARGIN_MS = 2000;
+export const DEADLINE_MARGIN_MS = 2000;
 /** Keeps a client from adding a flood of TLS handshakes to an outage. */
 const MIN_RECONNECT_INTERVAL_MS = 1000;
 

@@ -341,15 +341,26 @@ virtual("a lock that may be an old replay is renewed before it is returned", asy
   await lock.unlock();
 });
 
-virtual("an aborted attempt to take a lock is undone", async () => {
-  const { db, requests } = scripted([silent, ok]);
-  const controller = new AbortController();
-  setTimeout(() => controller.abort(), 100);
-  await assert.rejects(db.lock("b", "k", { signal: controller.signal }), { code: "aborted", outcome: "unknown" });
-  assert.equal(performance.now(), 100);
-  await sleep(1);
-  assert.deepEqual(requests.map(({ method }) => method), ["PUT", "PUT", "DELETE"]);
-  assert.equal(requests[1].headers["Idempotency-Key"], requests[0].headers["Idempotency-Key"]);
+virtual("an aborted attempt to take a lock is finished, and then undone", async () => {
+  for (const [response, methods] of [[ok, ["PUT", "DELETE"]], [conflict, ["PUT"]]]) {
+    const began = performance.now();
+    const { db, requests } = scripted([() => sleep(500).then(response), ok]);
+    const controller = new AbortController();
+    setTimeout(() => controller.abort(), 100);
+    await assert.rejects(db.lock("b", "k", { signal: controller.signal }), { code: "aborted", outcome: "unknown" });
+    assert.equal(performance.now() - began, 100);
+    await sleep(401);
+    assert.deepEqual(requests.map(({ method }) => method), methods);
+  }
+});
+
+virtual("a refused replay is repeated when a delayed attempt can no longer take the lock", async () => {
+  const { db, requests } = scripted([silent, conflict, conflict, ok]);
+  await assert.rejects(db.tryLock("b", "k"), LockHeldError);
+  await sleep(10_000);
+  assert.deepEqual(requests.map(({ method }) => method), ["PUT", "PUT", "PUT", "PUT", "DELETE"]);
+  assert.equal(requests[3].headers["Idempotency-Key"], requests[0].headers["Idempotency-Key"]);
+  assert.equal(Date.UTC(2027, 0) + requests[3].at, Date.parse(requests[0].url.searchParams.get("deadline")));
 });
 
 virtual("tryLock tells a lock that is held from a cluster that is down", async () => {
