@@ -165,7 +165,8 @@ class AsyncClient:
     async def close(self) -> None:
         """End the watches, finish releasing locks, and close the connections.
 
-        Other calls in progress are not interrupted. A session ends only its own watches.
+        Other calls in progress are not interrupted. A session ends only its own watches. Undoing
+        an attempt to take a lock that got no response can take seconds, at most its ttl plus 2 s.
         """
         pool = self._cluster.pool()
         if self._session:

@@ -34,10 +34,10 @@ from ._wire import Document, Request, encode_duration, encode_query, parse
 
 MAX_TRIES = 10
 USUAL_NODE_TIMEOUT = 5.0  # the default of a node that is not configured otherwise
+DEADLINE_MARGIN = 2.0  # is added to a write's deadline, and exceeds the error of Node.clock_offset
 NETWORK_ERRORS = (httpx.TransportError, OSError)
 
 _MAX_ANSWER_TIME = 2.0  # is set aside for the node's answer after its own timeout
-_DEADLINE_MARGIN = 2.0  # exceeds the error of Node.clock_offset
 _MAX_TIME_LIMIT = 365 * 86400.0  # keeps the deadline of a write a valid date
 _MAX_PATIENCE = 2.0
 _CONNECT_TIMEOUT = 3.0
@@ -248,7 +248,7 @@ class Cluster:
             query["wait"] = encode_duration(request.long_poll)
         if not request.read_only and not request.omit_deadline:
             # A write that has waited in a proxy or a paused node must not replace a newer value.
-            left = deadline - time.monotonic() + _DEADLINE_MARGIN
+            left = deadline - time.monotonic() + DEADLINE_MARGIN
             latest = datetime.fromtimestamp(time.time() + node.clock_offset + left, UTC)
             query["deadline"] = latest.isoformat(timespec="milliseconds").replace("+00:00", "Z")
         url = f"{node.url}{request.path}?{encode_query(query)}".removesuffix("?")

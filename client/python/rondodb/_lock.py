@@ -7,7 +7,7 @@ import time
 from dataclasses import dataclass, replace
 
 from ._errors import InvalidArgumentError, LockHeldError, LockLostError, RondoError
-from ._failover import as_uncertain
+from ._failover import DEADLINE_MARGIN, as_uncertain
 from ._idempotency import SenderPool, is_key_rejected
 from ._limiter import Call
 from ._runtime import Event
@@ -59,6 +59,7 @@ class AsyncLock:
         self._put = key_request("PUT", *name, ttl=encode_ttl(ttl))
         self._put.headers["Content-Type"] = content_type
         self._put.body = data
+        self._create = replace(self._put, headers=self._put.headers | {"If-None-Match": "*"})
 
         self.token = 0
         self._cluster = senders.cluster
@@ -74,6 +75,7 @@ class AsyncLock:
 
         # The caller owns these fields first, then _keep_renewing, and then _delete_key.
         self._latest: Request | None = None  # the last write that was sent
+        self._latest_deadline = 0.0  # of its last attempt
         self._revision = ""
         self._renew_at = 0.0
         self._safe_until = 0.0
@@ -107,13 +109,29 @@ class AsyncLock:
             if self._revision or (self._latest and self._latest.uncertain):
                 # The key may be ours, and would block everyone for a whole lease.
                 self._stop.set()
-                self._stopped.set()
-                deleted = self._pool.clean_up(self._delete_key)
+                deleted = self._pool.clean_up(self._undo_acquisition)
                 if not isinstance(error, Exception):  # the process may be about to exit
                     await deleted.wait(_CANCEL_GRACE)
             else:
                 self._senders.give_back(self._sender)
             raise
+
+    async def _undo_acquisition(self) -> None:
+        """Delete the key if an attempt has created it, or still does."""
+        latest_start = self._latest_deadline + DEADLINE_MARGIN
+
+        async def delete_later() -> None:
+            await self._cluster.runtime.sleep(max(latest_start - time.monotonic(), 0))
+            await self._delete_key()
+            self._senders.give_back(self._sender)
+
+        await self._delete_key()
+        if self._loss and self._create.uncertain:
+            # Another client holds the lock. After its release, a delayed attempt can still create
+            # the key until its deadline. A cancelled caller does not wait for a second cleanup.
+            self._pool.clean_up(delete_later)
+        else:
+            self._senders.give_back(self._sender)
 
     async def _wait_and_create(self, wait: float) -> None:
         began = time.monotonic()
@@ -125,11 +143,11 @@ class AsyncLock:
             else:
                 await self._cluster.runtime.sleep(min(streak.ends - began, wait))
 
-        create = replace(self._put, headers=self._put.headers | {"If-None-Match": "*"})
+        create = self._create
         failures = 0
         while True:
             try:
-                return await self._try_acquire(create)
+                return await self._try_acquire()
             except RondoError as failure:
                 error = as_uncertain(create, failure) if create.uncertain else failure
             self._streak_began = None
@@ -140,7 +158,7 @@ class AsyncLock:
                 failures = 0
                 if time.monotonic() - self._sender.issued > self._ttl:
                     create.uncertain = False  # an attempt that old is no longer expected to arrive
-                await self._await_release(create, began, deadline)
+                await self._await_release(began, deadline)
             elif is_key_rejected(error) and create.uncertain and has_time:
                 create.uncertain = False  # if the earlier attempt took the lock, its lease expires
             else:
@@ -150,17 +168,17 @@ class AsyncLock:
                 if not await self._cluster.back_off(failures, error, deadline):
                     raise error
 
-    async def _try_acquire(self, create: Request) -> None:
+    async def _try_acquire(self) -> None:
         call = self._cluster.new_call()
         with await self._pool.requests.acquire(call):
-            await self._write(create, call.deadline)
+            await self._write(self._create, call.deadline)
         self.token = int(self._revision)
         # The response may be the replay of a much earlier attempt, whose key has expired or soon
         # will. Only a renewal proves that the lock is still ours.
         while time.monotonic() >= self._renew_at:
             await self._write_if_unchanged(self._put, time.monotonic() + self._ttl)
 
-    async def _await_release(self, create: Request, began: float, deadline: float) -> None:
+    async def _await_release(self, began: float, deadline: float) -> None:
         """Long-poll the key until it is worth trying to create it again."""
         revision = ""
         while (left := deadline - time.monotonic()) > 0.001:
@@ -177,7 +195,7 @@ class AsyncLock:
             if current == revision:
                 await self._cluster.runtime.sleep(pause)
                 return
-            if create.uncertain and revision:
+            if self._create.uncertain and revision:
                 return  # the new holder may be our own earlier attempt
             revision = current
 
@@ -224,22 +242,13 @@ class AsyncLock:
         self._is_release_waiting = True
         if self._pid == os.getpid():  # a forked process has neither the lock nor its thread
             self._stop.set()
-        return None if was_lost else self._pool.clean_up(self._delete_key)
+        return None if was_lost else self._pool.clean_up(self._finish_release)
 
-    async def _delete_key(self) -> None:
+    async def _finish_release(self) -> None:
         await self._stopped.wait(None)
         self._is_release_waiting = False
         began = time.monotonic()
-        limit = min(self._ttl / 3, self._cluster.time_limit)
-        try:
-            await self._write_if_unchanged(self._delete, began + limit)
-        except RondoError as error:
-            if error.code == "precondition_failed":
-                self._loss = error
-            else:
-                # Raising NotAppliedError would invite the caller to repeat work that has succeeded.
-                logger = logging.getLogger("rondodb")
-                logger.warning("lock %s is left to expire: %s", self._name, error)
+        await self._delete_key()
         self._senders.give_back(self._sender)
 
         now = time.monotonic()
@@ -250,9 +259,21 @@ class AsyncLock:
         gap = 2 * _MAX_HANDOFF_DELAY + min(2 * (now - began), 1)
         self._streaks[self._name] = Streak(self._streak_began or now, now + gap)
 
+    async def _delete_key(self) -> None:
+        limit = min(self._ttl / 3, self._cluster.time_limit)
+        try:
+            await self._write_if_unchanged(self._delete, time.monotonic() + limit)
+        except RondoError as error:
+            if error.code == "precondition_failed":
+                self._loss = error
+            else:
+                # Raising NotAppliedError would invite the caller to repeat work that has succeeded.
+                logger = logging.getLogger("rondodb")
+                logger.warning("lock %s is left to expire: %s", self._name, error)
+
     async def _write_if_unchanged(self, request: Request, deadline: float) -> None:
         if self._latest and self._latest.uncertain:
-            # Its replay reveals the revision, and keeps a delayed attempt from being applied.
+            # Its replay reveals the revision. If that is applied, a delayed attempt cannot be.
             await self._write_until_answered(self._latest, deadline)
         headers = request.headers | {"If-Match": f'"{self._revision}"'}
         conditional = replace(request, headers=headers, requires_revision=(0,))
@@ -274,6 +295,7 @@ class AsyncLock:
     async def _write(self, request: Request, deadline: float) -> None:
         deadline = min(deadline, time.monotonic() + self._attempt_timeout)
         self._latest = request
+        self._latest_deadline = deadline
         self._revision = (await self._sender.send(request, deadline))["context"]
         request.uncertain = False
         if request.method == "PUT":

@@ -13,7 +13,7 @@ import rondodb
 from rondodb._runtime import BlockingRuntime, Connection, Event, _BlockingEvent
 
 # What a node does with a request. A float is a success after that many seconds.
-Step = httpx.Response | Exception | float
+Step = httpx.Response | BaseException | float
 
 REFUSED = httpx.ConnectError("connection refused")
 BROKEN = httpx.ReadError("connection reset")
@@ -63,7 +63,7 @@ class FakeRuntime(BlockingRuntime):
             timeout = request.extensions["timeout"]["read"]
             self.now += min(step, timeout)
             step = ok() if step < timeout else httpx.ReadTimeout("timed out")
-        if isinstance(step, Exception):
+        if isinstance(step, BaseException):
             raise step
         self.body = step.content
         return step

@@ -7,7 +7,7 @@ from unittest import mock
 import rondodb
 from rondodb._runtime import Work, run_blocking
 
-from .fake import PATIENCE, REFUSED, ScriptedTest, ok
+from .fake import PATIENCE, REFUSED, ScriptedTest, ok, problem
 
 LEASE = 3600
 
@@ -26,6 +26,18 @@ class BackgroundTest(ScriptedTest):
         with mock.patch.object(self.fake, "spawn", spawn_and_interrupt):
             self.assertRaises(KeyboardInterrupt, self.enterContext, self.db.lock("b", "k"))
         self.assertEqual(self.methods(), ["PUT", "DELETE"])
+
+    def test_refused_replay_is_repeated_when_a_delayed_attempt_can_no_longer_start(self) -> None:
+        self.script(KeyboardInterrupt(), problem(412, "precondition_failed"), ok(), ok())
+        self.assertRaises(KeyboardInterrupt, self.enterContext, self.db.lock("b", "k"))
+        self.db.close()
+        self.assertEqual(self.methods(), ["PUT", "PUT", "PUT", "DELETE"])
+        keys = self.headers("Idempotency-Key")
+        self.assertEqual(keys[2], keys[0])
+        # Each attempt has 7 s, so the last replay is sent at the deadline of the first attempt.
+        deadlines = self.parameters("deadline")
+        self.assertEqual(deadlines[0], "1970-01-02T00:00:07.000Z")
+        self.assertEqual(deadlines[2], "1970-01-02T00:00:14.000Z")
 
     def test_release_does_not_wait_for_threads_when_the_interpreter_exits(self) -> None:
         self.script(ok())
