@@ -58,7 +58,7 @@ type Buckets interface {
 
 // Config configures a Server. The first six fields are required.
 type Config struct {
-	Coordinator  kv.Coordinator
+	Coordinator  dynamodb.Coordinator
 	Transactions kv.Transactions
 	Buckets      Buckets
 	Node         Node

@@ -23,6 +23,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/watch"
+	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/budget"
@@ -40,6 +41,8 @@ import (
 // replica is a fake database with a single replica, complete enough for all rules of the API.
 // Setting one of its function fields overrides that operation.
 type replica struct {
+	dynamodb.Coordinator // nil: it stands for the turns, which only the tests with real nodes use
+
 	mu      sync.Mutex
 	objects map[ring.Key]vclock.Object
 	buckets map[string]request.Bucket

@@ -24,10 +24,6 @@ import (
 func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions) (result ReadResult, err error) {
 	options.sampled = true
 	err = c.serveClientOperation(ctx, &c.reads, func(ctx context.Context) (e *request.Error) {
-		if options.Turn != 0 {
-			result, e = c.readAndBeginTurn(ctx, key, options.Turn)
-			return e
-		}
 		result, e = c.get(ctx, key, options)
 		return e
 	})

@@ -41,7 +41,7 @@ const (
 // other owners to take over.
 func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteResult, *request.Error) {
 	t := p.target
-	f := forwarding{c: c, plan: *p, idempotent: p.options.Barrier || p.options.ID != register.ID{}}
+	f := forwarding{c: c, plan: *p, idempotent: p.options.barrier || p.options.ID != register.ID{}}
 	if p.options.waitUntil.IsZero() {
 		f.plan.options.waitUntil = WaitLimit(ctx, p.options.StartBy)
 	}

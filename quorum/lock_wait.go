@@ -67,7 +67,7 @@ func (p *proposer) proposeWhenUnlocked(ctx context.Context) (api.Receipt, *reque
 }
 
 // competesForKey is false for reads, and for releases and the barrier that ends a turn.
-func (o *WriteOptions) competesForKey() bool { return !o.Barrier || o.locksKey() || o.beginsTurn }
+func (o *WriteOptions) competesForKey() bool { return !o.barrier || o.locksKey() || o.beginsTurn }
 
 func isKeyBusy(e *request.Error) bool { return e != nil && e.Code == api.CodeContention }
 

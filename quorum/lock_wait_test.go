@@ -115,8 +115,7 @@ func TestLockWaitsForATurn(t *testing.T) {
 	withLockedKey(t, func(t *testing.T, k *lockedKey) {
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			turn := NewTurn()
-			read, err := k.other.Get(t.Context(), k.key, ReadOptions{Turn: turn})
+			read, turn, err := k.other.BeginTurn(t.Context(), k.key)
 			assert.NoError(t, err)
 			time.Sleep(10 * time.Millisecond)
 			_, err = k.other.Put(t.Context(), k.key, text("new"), WriteOptions{Turn: turn, Context: new(read.Object.Context())})

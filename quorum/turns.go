@@ -1,27 +1,53 @@
 package quorum
 
 import (
+	"context"
 	"math/rand/v2"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
 // Turn identifies one read-modify-write of a linearizable key, during which the leader delays other
 // writes to that key. Without it, a node that is far from the leader loses every compare-and-set against
-// a nearer one that keeps writing. A read with ReadOptions.Turn begins the turn, and a write with
-// WriteOptions.Turn ends it. The zero value means none.
+// a nearer one that keeps writing. The zero value means none.
 //
 // Writes wait for a turn as they do for a lock. But it exists only in the leader's memory, and expires. The
 // write must therefore still be conditional.
 type Turn uint64
 
-// NewTurn returns a random Turn.
-func NewTurn() Turn { return Turn(rand.Uint64() | 1) }
-
 // maxTurnDuration limits a turn, in case the node that holds it has crashed. A turn needs one
 // round trip from the leader to a majority, and one to that node.
 const maxTurnDuration = time.Second
+
+// BeginTurn reads a linearizable key through its leader, and begins a turn. The caller ends the turn
+// with a write that has WriteOptions.Turn or, if it has nothing to write, with EndTurn.
+//
+// It counts as a read for admission control and metrics. Errors are of type *request.Error, and the
+// turn is then zero.
+func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, Turn, error) {
+	turn := Turn(rand.Uint64() | 1) // never zero
+	var result ReadResult
+	err := c.serveClientOperation(ctx, &c.reads, func(ctx context.Context) (e *request.Error) {
+		result, e = c.readWithBarrier(ctx, key, WriteOptions{Turn: turn, beginsTurn: true})
+		return e
+	})
+	if err != nil {
+		return ReadResult{}, 0, err
+	}
+	return result, turn, nil
+}
+
+// EndTurn ends a turn without changing the key, so that other writes need not wait until it expires.
+//
+// It counts as a write for admission control and metrics. Errors are of type *request.Error.
+func (c *Coordinator) EndTurn(ctx context.Context, key ring.Key, turn Turn) error {
+	return c.serveClientOperation(ctx, &c.writes, func(ctx context.Context) *request.Error {
+		_, e := c.putBarrier(ctx, key, WriteOptions{Turn: turn})
+		return e
+	})
+}
 
 // activeTurn returns the turn that holds a key, or zero.
 func (q *lockQueues) activeTurn(key ring.Key) (turn Turn) {

@@ -11,17 +11,22 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
 )
 
 func TestTurnDelaysOtherWrites(t *testing.T) {
 	const holdTime = 100 * time.Millisecond
+	write := func(c *Coordinator, ctx context.Context, key ring.Key, turn Turn) error {
+		_, err := c.Put(ctx, key, request.Value{Delete: true}, WriteOptions{EmptyContext: true, Turn: turn})
+		return err
+	}
 	for _, test := range []struct {
 		name  string
-		end   *WriteOptions // nil if the turn is abandoned
+		end   func(*Coordinator, context.Context, ring.Key, Turn) error // nil if the turn is abandoned
 		delay time.Duration
 	}{
-		{"until its write", &WriteOptions{EmptyContext: true}, holdTime},
-		{"until its barrier", &WriteOptions{Barrier: true}, holdTime},
+		{"until its write", write, holdTime},
+		{"until EndTurn", (*Coordinator).EndTurn, holdTime},
 		{"until it expires", nil, maxTurnDuration},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -30,14 +35,11 @@ func TestTurnDelaysOtherWrites(t *testing.T) {
 				defer c.close()
 				leader := c.owners(key)[0].coordinator
 				holder := c.owners(key)[1].coordinator
-				turn := NewTurn()
-				_, err := holder.Get(t.Context(), key, ReadOptions{Turn: turn})
+				_, turn, err := holder.BeginTurn(t.Context(), key)
 				require.NoError(t, err)
 				if test.end != nil {
-					test.end.Turn = turn
 					time.AfterFunc(holdTime, func() {
-						_, err := holder.Put(t.Context(), key, request.Value{Delete: true}, *test.end)
-						assert.NoError(t, err, "end the turn")
+						assert.NoError(t, test.end(holder, t.Context(), key, turn), "end the turn")
 					})
 				}
 
@@ -62,12 +64,27 @@ func TestWriteGivesUpDuringATurn(t *testing.T) {
 		c, key := newLinear(t, 3)
 		defer c.close()
 		node := c.owners(key)[1].coordinator
-		_, err := node.Get(t.Context(), key, ReadOptions{Turn: NewTurn()})
+		_, _, err := node.BeginTurn(t.Context(), key)
 		require.NoError(t, err)
 
 		ctx, cancel := context.WithTimeout(t.Context(), maxTurnDuration/2)
 		defer cancel()
 		_, err = node.Put(ctx, key, text("other"), WriteOptions{})
 		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeContention).Outcome)
+	})
+}
+
+func TestEndTurnKeepsTheValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newLinear(t, 3)
+		defer c.close()
+		node := c.owners(key)[1].coordinator
+		_, err := node.Put(t.Context(), key, text("old"), WriteOptions{})
+		require.NoError(t, err)
+
+		_, turn, err := node.BeginTurn(t.Context(), key)
+		require.NoError(t, err)
+		require.NoError(t, node.EndTurn(t.Context(), key, turn))
+		allShow(t, c, key, "old")
 	})
 }

@@ -40,7 +40,7 @@ type LockOptions struct {
 // with api.CodeContention. After any error, the key may still become locked.
 func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock, options LockOptions) (vclock.Object, *request.Error) {
 	result, e := r.put(ctx, key, request.Value{}, WriteOptions{
-		Barrier:       true,
+		barrier:       true,
 		ReturnValue:   true,
 		step:          &register.Step{Lock: lock},
 		maxLockedSize: options.MaxSize,
@@ -62,7 +62,7 @@ func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock
 // nil. It never waits for other transactions.
 func (r TxnRegisters) Release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error {
 	step := &register.Step{Lock: register.Lock{Txn: id}, Release: true, Write: write}
-	_, e := r.put(ctx, key, request.Value{}, WriteOptions{Barrier: true, step: step, finishesTxn: true})
+	_, e := r.put(ctx, key, request.Value{}, WriteOptions{barrier: true, step: step, finishesTxn: true})
 	return e
 }
 

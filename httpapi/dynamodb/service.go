@@ -10,7 +10,15 @@ import (
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
 )
+
+// Coordinator is a kv.Coordinator that also offers turns; see quorum.Turn.
+type Coordinator interface {
+	kv.Coordinator
+	BeginTurn(ctx context.Context, key ring.Key) (quorum.ReadResult, quorum.Turn, error)
+	EndTurn(ctx context.Context, key ring.Key, turn quorum.Turn) error
+}
 
 // Buckets is the registry of bucket settings; see bucket.Registry.
 type Buckets interface {
@@ -35,7 +43,7 @@ const (
 
 // Config holds the dependencies and limits of a Service. All fields are required.
 type Config struct {
-	Coordinator  kv.Coordinator
+	Coordinator  Coordinator
 	Transactions kv.Transactions
 	Buckets      Buckets
 	Node         kv.Node

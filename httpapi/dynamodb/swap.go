@@ -232,8 +232,7 @@ func (r *round) endUnusedTurn(ctx context.Context) {
 	if r.turn == 0 {
 		return
 	}
-	_, err := r.config.Coordinator.Put(ctx, r.key, request.Value{Delete: true}, quorum.WriteOptions{Barrier: true, Turn: r.turn})
-	if err != nil {
+	if err := r.config.Coordinator.EndTurn(ctx, r.key, r.turn); err != nil {
 		r.config.Logger.Debug("cannot end a turn; it will expire", "table", ring.BucketName(r.key.Bucket), "error", err)
 	}
 }
@@ -258,15 +257,16 @@ func (r *round) recoverFromPanic() {
 }
 
 func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
-	options := quorum.ReadOptions{Memory: &r.memory}
+	var result quorum.ReadResult
+	var err error
 	if slices.ContainsFunc(r.waiters, (*waiter).isStarving) {
-		options.Turn = quorum.NewTurn()
+		result, r.turn, err = r.config.Coordinator.BeginTurn(ctx, r.key)
+	} else {
+		result, err = r.config.Coordinator.Get(ctx, r.key, quorum.ReadOptions{Memory: &r.memory})
 	}
-	result, err := r.config.Coordinator.Get(ctx, r.key, options)
 	if err != nil {
 		return vclock.Object{}, nil, err
 	}
-	r.turn = options.Turn
 	if !r.memory.TryGrow(footprint(result.Object)) {
 		return vclock.Object{}, nil, request.OverloadedError(request.TooManyBytes)
 	}

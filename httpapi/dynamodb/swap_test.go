@@ -39,20 +39,39 @@ type counterRegister struct {
 	mu     sync.Mutex
 	object vclock.Object
 	puts   int
+	turns  int
 	turn   quorum.Turn // the one that has begun and not ended
 
 	// fault, unless nil, decides what becomes of each write, counted from 1.
 	fault func(put int) (isApplied bool, err error)
 }
 
-func (c *counterRegister) Get(_ context.Context, _ ring.Key, options quorum.ReadOptions) (quorum.ReadResult, error) {
+func (c *counterRegister) Get(_ context.Context, _ ring.Key, _ quorum.ReadOptions) (quorum.ReadResult, error) {
 	time.Sleep(readLatency)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if options.Turn != 0 {
-		c.turn = options.Turn
-	}
 	return quorum.ReadResult{Object: c.object}, nil
+}
+
+func (c *counterRegister) BeginTurn(context.Context, ring.Key) (quorum.ReadResult, quorum.Turn, error) {
+	time.Sleep(readLatency)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.turns++
+	c.turn = quorum.Turn(c.turns)
+	return quorum.ReadResult{Object: c.object}, c.turn, nil
+}
+
+func (c *counterRegister) EndTurn(ctx context.Context, _ ring.Key, turn quorum.Turn) error {
+	if pacing.Sleep(ctx, writeLatency) != nil {
+		return errLost
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if turn == c.turn {
+		c.turn = 0
+	}
+	return nil
 }
 
 func (c *counterRegister) Put(ctx context.Context, _ ring.Key, value request.Value, options quorum.WriteOptions) (quorum.WriteResult, error) {
@@ -63,9 +82,6 @@ func (c *counterRegister) Put(ctx context.Context, _ ring.Key, value request.Val
 	defer c.mu.Unlock()
 	if options.Turn == c.turn {
 		c.turn = 0
-	}
-	if options.Barrier {
-		return quorum.WriteResult{}, nil
 	}
 	c.puts++
 	if c.fault == nil {
@@ -248,9 +264,8 @@ func TestFailedConditionEndsItsTurn(t *testing.T) {
 		}
 		time.Sleep(writeLatency)
 		synctest.Wait()
-		if c.turn != 0 {
-			t.Errorf("turn %d is still active, want none", c.turn)
-		}
+		assert.Equal(t, 1, c.turns, "turns begun")
+		assert.Zero(t, c.turn, "active turn")
 	})
 }
 
