@@ -23,7 +23,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	goclient "github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
@@ -186,8 +186,8 @@ func TestExportWaitsForItsTurn(t *testing.T) {
 		other := pool.NewReservation(nil)
 		require.NoError(t, other.AwaitOverdraft(t.Context()))
 
-		engine := transfer.Engine{Client: s.LocalClient(), InNode: true, Memory: pool}
-		export := engine.NewExport(transfer.ExportOptions{Bucket: "b"})
+		engine := bulk.Engine{Client: s.LocalClient(), InNode: true, Memory: pool}
+		export := engine.NewExport(bulk.ExportOptions{Bucket: "b"})
 		ended := make(chan error)
 		go func() { ended <- export.Run(t.Context(), io.Discard) }()
 		time.Sleep(time.Hour)

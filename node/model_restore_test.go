@@ -14,7 +14,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/backup/store"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 )
 
 // checkRestoresUnderTraffic backs up the cluster, and restores each bucket while clients write to it.
@@ -39,7 +39,7 @@ func (r *modelRun) checkRestoresUnderTraffic() {
 	}
 	_, c := r.node()
 	location := store.Dir(r.t.TempDir())
-	made, err := transfer.Engine{Client: c}.NewBackup(location, transfer.BackupOptions{}).Run(r.t.Context())
+	made, err := bulk.Engine{Client: c}.NewBackup(location, bulk.BackupOptions{}).Run(r.t.Context())
 	require.NoError(r.t, err)
 	time.Sleep(15 * time.Second) // until the saved values with a short TTL have expired
 
@@ -47,8 +47,8 @@ func (r *modelRun) checkRestoresUnderTraffic() {
 		if r.fault == clockIsFarOff && bucket.isLinearizable() {
 			continue // a restored revision from the future makes its key refuse idempotency keys
 		}
-		r.restoreUnderTraffic(bucket, saved, func(engine transfer.Engine) error {
-			options := transfer.RestoreOptions{RestoreRequest: api.RestoreRequest{Bucket: string(bucket.kind)}}
+		r.restoreUnderTraffic(bucket, saved, func(engine bulk.Engine) error {
+			options := bulk.RestoreOptions{RestoreRequest: api.RestoreRequest{Bucket: string(bucket.kind)}}
 			restore, err := engine.NewRestore(location, made.Backup, options)
 			if err != nil {
 				return err
@@ -75,7 +75,7 @@ func blindPut(document string) modelWrite {
 // restoreUnderTraffic deletes most keys of a bucket, and runs a restore. Clients write to one key between
 // the restore's read and its write, and to another during that write. The result must be as if the restore
 // had left those keys alone.
-func (r *modelRun) restoreUnderTraffic(bucket *modelBucket, saved map[modelName][]modelVersion, restore func(transfer.Engine) error) {
+func (r *modelRun) restoreUnderTraffic(bucket *modelBucket, saved map[modelName][]modelVersion, restore func(bulk.Engine) error) {
 	remove := modelWrite{method: http.MethodDelete}
 	keys := slices.Clone(modelKeys)
 	r.random.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
@@ -97,7 +97,7 @@ func (r *modelRun) restoreUnderTraffic(bucket *modelBucket, saved map[modelName]
 	})
 	done := make(chan error, 1)
 	go func() {
-		done <- restore(transfer.Engine{Client: c})
+		done <- restore(bulk.Engine{Client: c})
 		reportRead() // there may have been nothing to write
 	}()
 	<-hasRead

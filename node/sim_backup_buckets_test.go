@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -33,12 +33,12 @@ func TestBucketListCountsNoRecoveringReplica(t *testing.T) {
 		require.ErrorContains(t, err, "some buckets may be missing")
 
 		// These would give the bucket resolve=lww, as if it were new.
-		engine := transfer.Engine{Client: b.s.hosts[0].running().api.LocalClient(), Terms: transfer.APITerms}
-		restore, err := engine.NewRestore(b.location, saved, transfer.RestoreOptions{RestoreRequest: api.RestoreRequest{Bucket: "old", As: "orders"}})
+		engine := bulk.Engine{Client: b.s.hosts[0].running().api.LocalClient(), Terms: bulk.APITerms}
+		restore, err := engine.NewRestore(b.location, saved, bulk.RestoreOptions{RestoreRequest: api.RestoreRequest{Bucket: "old", As: "orders"}})
 		require.NoError(t, err)
 		_, err = restore.Run(t.Context())
 		require.ErrorContains(t, err, "cannot tell whether bucket orders exists")
-		_, err = engine.NewCopy(transfer.CopyOptions{Source: "old", Target: "orders"}).Run(t.Context())
+		_, err = engine.NewCopy(bulk.CopyOptions{Source: "old", Target: "orders"}).Run(t.Context())
 		require.ErrorContains(t, err, "cannot tell whether bucket orders exists")
 
 		b.do("start n3")

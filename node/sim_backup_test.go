@@ -17,7 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -25,7 +25,7 @@ import (
 type backupTest struct {
 	*apiTest
 	location   *simLocation
-	options    transfer.BackupOptions
+	options    bulk.BackupOptions
 	identities backup.Identities
 	afterPages []func() // each runs once, after the next page of keys
 }
@@ -36,8 +36,8 @@ func withBackups(t *testing.T, setup string, test func(t *testing.T, b *backupTe
 	})
 }
 
-func (b *backupTest) run(location *simLocation) (transfer.BackupResult, error) {
-	engine := transfer.Engine{Client: b.s.hosts[0].running().api.LocalClient(), Terms: transfer.APITerms}
+func (b *backupTest) run(location *simLocation) (bulk.BackupResult, error) {
+	engine := bulk.Engine{Client: b.s.hosts[0].running().api.LocalClient(), Terms: bulk.APITerms}
 	engine.Pace = func(context.Context, time.Duration) error {
 		if len(b.afterPages) > 0 {
 			b.afterPages[0]()

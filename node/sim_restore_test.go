@@ -16,8 +16,8 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cluster/jobs"
-	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -41,7 +41,7 @@ func (a *apiTest) prepareCopy(keys ...string) {
 }
 
 // copyWithHook copies the bucket "source" through n1. The hook replaces only the first write.
-func (a *apiTest) copyWithHook(target string, hook restoreHook) transfer.WriteCounts {
+func (a *apiTest) copyWithHook(target string, hook restoreHook) bulk.WriteCounts {
 	calls := 0
 	c := clientWithRestoreHook(a, "n1", func(send func() (*http.Response, error)) (*http.Response, error) {
 		calls++
@@ -50,7 +50,7 @@ func (a *apiTest) copyWithHook(target string, hook restoreHook) transfer.WriteCo
 		}
 		return hook(send)
 	})
-	result, err := transfer.Engine{Client: c}.NewCopy(transfer.CopyOptions{Source: "source", Target: target}).Run(a.t.Context())
+	result, err := bulk.Engine{Client: c}.NewCopy(bulk.CopyOptions{Source: "source", Target: target}).Run(a.t.Context())
 	require.NoError(a.t, err)
 	return result.Keys
 }

@@ -1,5 +1,5 @@
 // Package backup implements the format of incremental backups: writing, reading, verifying and
-// pruning them. It does not talk to a cluster; package transfer does that.
+// pruning them. It does not talk to a cluster; package bulk does that.
 //
 // # Format
 //

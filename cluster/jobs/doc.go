@@ -1,5 +1,5 @@
 // Package jobs runs backups and restores inside the cluster: on request and on a schedule, one at a
-// time, each on one node. Package transfer does the copying.
+// time, each on one node. Package bulk does the copying.
 //
 // The jobs are recorded in a part of the layout, so the members agree on them and any node can report
 // them. The node that runs a job, its runner, holds a lease that it renews by changing the record. If

@@ -83,7 +83,7 @@ type Config struct {
 
 	// Client returns a client of this node with admin rights.
 	Client func() *client.Client
-	// Pace makes a job yield to client requests; see transfer.Engine.
+	// Pace makes a job yield to client requests; see bulk.Engine.
 	Pace func(ctx context.Context, took time.Duration) error
 	// OnEnded is called on the node that has recorded the end of a job.
 	OnEnded func(job api.Job)

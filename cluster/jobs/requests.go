@@ -10,7 +10,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/rpc"
@@ -100,7 +100,7 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 		return api.Job{}, err
 	}
 	// Whatever can be checked now is refused without a job.
-	_, chosen, err := m.prepareRestore(ctx, transfer.Engine{Terms: transfer.APITerms}, id, options)
+	_, chosen, err := m.prepareRestore(ctx, bulk.Engine{Terms: bulk.APITerms}, id, options)
 	if err != nil {
 		return api.Job{}, err
 	}
@@ -138,23 +138,23 @@ func (m *Manager) StartDeletion(ctx context.Context, caller Caller, id string, f
 	}
 	// The job checks this again, but the outcome of a job that has failed is unknown to the client.
 	if until := overview.KeptUntil(id); until.After(m.now()) && !isRepeated {
-		return api.Job{}, request.Reject(api.CodeConflict, "%v until %s; first release it with %s", backup.ErrKept, until.Format(time.RFC3339), transfer.APITerms.ReleaseBackup)
+		return api.Job{}, request.Reject(api.CodeConflict, "%v until %s; first release it with %s", backup.ErrKept, until.Format(time.RFC3339), bulk.APITerms.ReleaseBackup)
 	}
 	return m.start(ctx, job)
 }
 
-// KeepBackup protects a backup until a time; see transfer.Engine.KeepBackup. It is not a job, so it also
+// KeepBackup protects a backup until a time; see bulk.Engine.KeepBackup. It is not a job, so it also
 // works while one is running.
 func (m *Manager) KeepBackup(ctx context.Context, id string, until time.Time, force bool) error {
 	if err := m.requireLocation(); err != nil {
 		return err
 	}
-	engine := transfer.Engine{Client: m.config.Client(), Terms: transfer.APITerms}
+	engine := bulk.Engine{Client: m.config.Client(), Terms: bulk.APITerms}
 	err := engine.KeepBackup(ctx, m.location, id, until, force)
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, new(*transfer.Error)):
+	case errors.As(err, new(*bulk.Error)):
 		return refusal(err)
 	}
 	return &request.Error{
@@ -308,7 +308,7 @@ func (m *Manager) Status() Status {
 
 	failure := s.backupProblem()
 	if s.Location.NotOwner != "" && (failure != "" || m.Interval() > 0) {
-		failure = fmt.Sprintf("Backups are suspended, because %s; %s.", s.Location.NotOwner, transfer.APITerms.TakeoverAdvice())
+		failure = fmt.Sprintf("Backups are suspended, because %s; %s.", s.Location.NotOwner, bulk.APITerms.TakeoverAdvice())
 	}
 	sentences := s.Location.problems()
 	if failure != "" {

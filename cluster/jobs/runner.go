@@ -11,7 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
@@ -213,7 +213,7 @@ func (r *runner) warningsSoFar() []string {
 // describe returns the text of an error, followed by its advice if it has any.
 func describe(err error) string {
 	text := truncate(err.Error())
-	if advice := transfer.AdviceOf(err); advice != "" {
+	if advice := bulk.AdviceOf(err); advice != "" {
 		text += "; " + truncate(advice)
 	}
 	return text

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -155,7 +155,7 @@ func (s *state) checkRestoresComplete() error {
 	if scope.Bucket != "" {
 		keys = "bucket " + scope.Bucket
 	}
-	return fmt.Errorf("the restore of %s from the backup %s is incomplete: repeat it, or accept the current data with %s, which also takes the location over if it belongs to another cluster", keys, scope.Backup, transfer.APITerms.ForceBackup)
+	return fmt.Errorf("the restore of %s from the backup %s is incomplete: repeat it, or accept the current data with %s, which also takes the location over if it belongs to another cluster", keys, scope.Backup, bulk.APITerms.ForceBackup)
 }
 
 // lastBackup returns the newest backup job that has ended without being cancelled, or nil.

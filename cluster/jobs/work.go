@@ -9,7 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -17,7 +17,7 @@ import (
 // work does the job, until it is done or ctx ends.
 func (r *runner) work(ctx context.Context) result {
 	config := &r.manager.config
-	engine := transfer.Engine{Client: config.Client(), Terms: transfer.APITerms, IsJob: true, InNode: true, Warn: r.warn, Note: r.warn, Pace: config.Pace}
+	engine := bulk.Engine{Client: config.Client(), Terms: bulk.APITerms, IsJob: true, InNode: true, Warn: r.warn, Note: r.warn, Pace: config.Pace}
 	switch r.job.Kind {
 	case api.JobRestore:
 		return r.restore(ctx, engine)
@@ -27,7 +27,7 @@ func (r *runner) work(ctx context.Context) result {
 	return r.backUp(ctx, engine)
 }
 
-func (r *runner) backUp(ctx context.Context, engine transfer.Engine) result {
+func (r *runner) backUp(ctx context.Context, engine bulk.Engine) result {
 	m := r.manager
 	options := r.job.BackupRequest
 	s, err := m.state()
@@ -54,7 +54,7 @@ func (r *runner) backUp(ctx context.Context, engine transfer.Engine) result {
 	}
 
 	engine.MinScrubBytes = m.config.MinScrubBytes
-	operation := engine.NewBackup(m.location, transfer.BackupOptions{
+	operation := engine.NewBackup(m.location, bulk.BackupOptions{
 		Keep:          m.config.Keep,
 		Recipients:    m.config.Recipients,
 		Users:         m.config.Users,
@@ -70,7 +70,7 @@ func (r *runner) backUp(ctx context.Context, engine transfer.Engine) result {
 		return api.JobProgress{Keys: progress.Keys, Bytes: progress.Bytes, StoredBytes: progress.WrittenBytes, VerifiedBytes: progress.VerifiedBytes}
 	})
 	done, err := operation.Run(ctx)
-	if done.Backup != nil || operation.Progress() != (transfer.BackupProgress{}) { // otherwise the location may hang
+	if done.Backup != nil || operation.Progress() != (bulk.BackupProgress{}) { // otherwise the location may hang
 		r.updateLocationHealth(ctx)
 	}
 	if done.Backup == nil {
@@ -82,7 +82,7 @@ func (r *runner) backUp(ctx context.Context, engine transfer.Engine) result {
 	return result{backup: done.Backup, pruned: done.Pruned}
 }
 
-func (r *runner) deleteBackup(ctx context.Context, engine transfer.Engine) result {
+func (r *runner) deleteBackup(ctx context.Context, engine bulk.Engine) result {
 	// A deletion removes all files without a manifest, as pruning does; see mayPrune.
 	location, err := r.observeLocation(ctx)
 	if err != nil {
@@ -97,7 +97,7 @@ func (r *runner) deleteBackup(ctx context.Context, engine transfer.Engine) resul
 	return result{pruned: deleted, err: err}
 }
 
-func (r *runner) restore(ctx context.Context, engine transfer.Engine) result {
+func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 	options := r.job.RestoreRequest
 	operation, chosen, err := r.manager.prepareRestore(ctx, engine, r.job.Backup, options)
 	if err != nil {
@@ -137,7 +137,7 @@ func (r *runner) restore(ctx context.Context, engine transfer.Engine) result {
 }
 
 // prepareRestore finds the backup with an ID, and checks that it can be restored with the options.
-func (m *Manager) prepareRestore(ctx context.Context, engine transfer.Engine, id string, options api.RestoreRequest) (*transfer.Restore, *backup.Backup, error) {
+func (m *Manager) prepareRestore(ctx context.Context, engine bulk.Engine, id string, options api.RestoreRequest) (*bulk.Restore, *backup.Backup, error) {
 	lineage, err := m.config.Lineage.Current()
 	if err != nil {
 		return nil, nil, err
@@ -170,7 +170,7 @@ func (m *Manager) prepareRestore(ctx context.Context, engine transfer.Engine, id
 			return nil, nil, refusal(fmt.Errorf("--backup-identity-file (RONDO_BACKUP_IDENTITY_FILE) of %s: %w; the backup is encrypted, so put its private key there", m.config.Name, err))
 		}
 	}
-	operation, err := engine.NewRestore(m.location, chosen, transfer.RestoreOptions{RestoreRequest: options, Identities: identities})
+	operation, err := engine.NewRestore(m.location, chosen, bulk.RestoreOptions{RestoreRequest: options, Identities: identities})
 	if err != nil {
 		return nil, nil, refusal(err)
 	}
@@ -180,11 +180,11 @@ func (m *Manager) prepareRestore(ctx context.Context, engine transfer.Engine, id
 // refusal converts the reason why a request about a backup has failed into an error for the client.
 func refusal(err error) error {
 	code := api.CodeConflict
-	failure, isClassified := errors.AsType[*transfer.Error](err)
+	failure, isClassified := errors.AsType[*bulk.Error](err)
 	switch {
-	case isClassified && failure.Kind == transfer.Invalid:
+	case isClassified && failure.Kind == bulk.Invalid:
 		code = api.CodeInvalidArgument
-	case isClassified && failure.Kind == transfer.NotFound:
+	case isClassified && failure.Kind == bulk.NotFound:
 		code = api.CodeBackupNotFound
 	}
 	return request.Reject(code, "%s", describe(err))

@@ -8,7 +8,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/httpapi/quota"
@@ -29,7 +29,7 @@ func ParseExportQuery(c *call.Call) ExportQuery {
 	c.Prefix = keyPartParam(&c.Query, "prefix")
 	query := ExportQuery{
 		level:    parseReadLevel(&c.Query),
-		siblings: c.Query.OneOf("siblings", transfer.AllSiblings, transfer.NewestSibling, transfer.FailOnSiblings),
+		siblings: c.Query.OneOf("siblings", bulk.AllSiblings, bulk.NewestSibling, bulk.FailOnSiblings),
 		salvage:  c.Query.Bool("salvage"),
 	}
 	if query.salvage && query.level != request.Unset {
@@ -67,7 +67,7 @@ func (h *Handlers) Export(c *call.Call, query ExportQuery) error {
 	}
 	c.LogDetails.Code = failure.Code
 	c.Logger().Warn("export failed", "error", failure.Detail)
-	_, _ = out.Write(transfer.ErrorLine(failure.Detail)) // the abort reports the failure in any case
+	_, _ = out.Write(bulk.ErrorLine(failure.Detail)) // the abort reports the failure in any case
 	panic(http.ErrAbortHandler)
 }
 
@@ -89,11 +89,11 @@ func (h *Handlers) prepareExport(c *call.Call, query ExportQuery) error {
 }
 
 // exportKeys writes the lines, and returns an error unless they are complete.
-func exportKeys(ctx context.Context, c *call.Call, engine transfer.Engine, query ExportQuery, out io.Writer) error {
+func exportKeys(ctx context.Context, c *call.Call, engine bulk.Engine, query ExportQuery, out io.Writer) error {
 	if c.Request.Method == http.MethodHead {
 		return checkBucketExists(ctx, engine.Client, c.Bucket)
 	}
-	export := engine.NewExport(transfer.ExportOptions{
+	export := engine.NewExport(bulk.ExportOptions{
 		Bucket:   c.Bucket,
 		Prefix:   c.Prefix,
 		Siblings: query.siblings,

@@ -8,7 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/humanize"
@@ -79,7 +79,7 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 	}
 	defer body.Close()
 
-	job, err := engine.NewImport(body, transfer.ImportOptions{
+	job, err := engine.NewImport(body, bulk.ImportOptions{
 		Bucket:   c.Bucket,
 		KeyField: query.keyField,
 		Write:    client.Options{W: query.levels.w.String(), DW: query.levels.dw.String(), Sloppy: query.sloppy},

@@ -8,7 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
@@ -30,12 +30,12 @@ var errEvicted = errors.New("this transfer was too slow with large values, while
 
 // beginTransfer returns an engine that works with the permissions of a request and the memory of a pool,
 // and a StreamContext that also ends if the pool evicts the engine.
-func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Context, transfer.Engine, context.CancelFunc) {
+func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Context, bulk.Engine, context.CancelFunc) {
 	stream, cancel := c.StreamContext()
 	ctx, abort := context.WithCancelCause(stream)
-	engine := transfer.Engine{
+	engine := bulk.Engine{
 		Client:    h.config.LocalClient(c),
-		Terms:     transfer.APITerms,
+		Terms:     bulk.APITerms,
 		InNode:    true,
 		Memory:    pool,
 		PageReads: h.exportReads,
@@ -63,12 +63,12 @@ func transferProblem(ctx context.Context, c *call.Call, err error) *api.Problem 
 		failure.RetryAfter = cause.RetryAfter
 		// The outcome in the text of cause is that of one batch, and would mislead.
 		failure.Detail = strings.Replace(failure.Detail, cause.Error(), cmp.Or(cause.Detail, cause.Error()), 1)
-	case errors.Is(err, transfer.ErrSiblings):
+	case errors.Is(err, bulk.ErrSiblings):
 		failure.Code = api.CodeHasSiblings
-	case errors.Is(err, transfer.ErrIncomplete):
+	case errors.Is(err, bulk.ErrIncomplete):
 		failure.Code = api.CodeQuorumUnavailable
 	}
-	if advice := transfer.AdviceOf(err); advice != "" {
+	if advice := bulk.AdviceOf(err); advice != "" {
 		failure.Detail += "; " + advice
 	}
 	return c.ProblemFor(failure)

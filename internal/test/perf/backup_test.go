@@ -17,7 +17,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/backup/store"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
 
@@ -57,7 +57,7 @@ func TestIncrementalBackup(t *testing.T) {
 	defer c.Close()
 	location := store.Dir(t.TempDir())
 	byClient := func() {
-		operation := transfer.Engine{Client: c, Terms: transfer.APITerms}.NewBackup(location, transfer.BackupOptions{})
+		operation := bulk.Engine{Client: c, Terms: bulk.APITerms}.NewBackup(location, bulk.BackupOptions{})
 		result, err := operation.Run(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, len(all), result.Backup.Keys)

@@ -13,13 +13,13 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 // backupOptions holds the flags of "rondo backup".
 type backupOptions struct {
-	transfer.BackupOptions
+	bulk.BackupOptions
 	encryptTo []string // age public keys
 	keepUntil keepUntilFlag
 	maxPause  string
@@ -125,7 +125,7 @@ func NewBackupCommand(s *shell.Session) *cobra.Command {
 	flags.BoolVar(&options.Force, "force", false, "take the location over from another cluster, whose backups there then fail, and give up the backups that it has lost")
 	flags.StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; can be repeated")
 	flags.BoolVar(&options.Users, "users", false, "include the users and their password hashes; requires admin access")
-	flags.StringVar(&options.Level, "consistency", transfer.CompleteLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
+	flags.StringVar(&options.Level, "consistency", bulk.CompleteLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
 	flags.BoolVar(&options.Consistent, "consistent", false, consistentUsage)
 	flags.StringVar(&options.maxPause, "max-pause", "", maxPauseUsage)
 	flags.BoolVar(&options.Salvage, "salvage", false, "read linearizable buckets without a quorum, if they have lost their majority")

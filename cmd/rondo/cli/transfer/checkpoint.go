@@ -8,7 +8,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -19,7 +19,7 @@ type checkpoint struct {
 	KeyField string `json:"key_field"`
 	Tail     string `json:"tail"` // checksum of the bytes before Offset
 
-	transfer.Checkpoint
+	bulk.Checkpoint
 }
 
 // load replaces c with the checkpoint at path, after checking that it belongs to the same import

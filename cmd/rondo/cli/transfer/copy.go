@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -42,7 +42,7 @@ func NewCopyCommand(s *shell.Session) *cobra.Command {
 		Example: copyExamples,
 		Args:    cobra.ExactArgs(2),
 	}
-	var options transfer.CopyOptions
+	var options bulk.CopyOptions
 	cmd.Flags().SortFlags = false
 	cmd.Flags().StringVar(&options.Prefix, "prefix", "", "copy only keys that start with `PREFIX`")
 	cmd.Flags().BoolVar(&options.Overwrite, "overwrite", false, "also replace keys that have different values in NEW")
@@ -61,7 +61,7 @@ func NewCopyCommand(s *shell.Session) *cobra.Command {
 }
 
 // copyBucket copies the keys of one bucket to another, and reports the result.
-func copyBucket(ctx context.Context, s *shell.Session, options transfer.CopyOptions) error {
+func copyBucket(ctx context.Context, s *shell.Session, options bulk.CopyOptions) error {
 	c, err := s.Dial(1)
 	if err != nil {
 		return err

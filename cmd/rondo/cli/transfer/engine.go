@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 // commandTerms make the advice of operations refer to commands and flags.
-var commandTerms = transfer.Terms{
+var commandTerms = bulk.Terms{
 	Repeat:        "run the same command",
 	Status:        "rondo status",
 	ListBackups:   "rondo backup list",
@@ -42,8 +42,8 @@ var commandTerms = transfer.Terms{
 
 // newEngine returns an engine that prints its messages to standard error. c may be nil if no node will
 // be contacted.
-func newEngine(s *shell.Session, c *client.Client) transfer.Engine {
-	return transfer.Engine{
+func newEngine(s *shell.Session, c *client.Client) bulk.Engine {
+	return bulk.Engine{
 		Client: c,
 		Terms:  commandTerms,
 		Warn:   func(message string) { s.Logf("warning: %s", message) },
@@ -53,33 +53,33 @@ func newEngine(s *shell.Session, c *client.Client) transfer.Engine {
 
 // commandError gives the error of an operation, which may be nil, its exit code and its advice.
 func commandError(err error) error {
-	failure, ok := errors.AsType[*transfer.Error](err)
+	failure, ok := errors.AsType[*bulk.Error](err)
 	if !ok {
 		return err
 	}
 	switch failure.Kind {
-	case transfer.Invalid:
+	case bulk.Invalid:
 		return shell.UsageError(err)
-	case transfer.NotFound:
+	case bulk.NotFound:
 		return shell.ErrorWithExitCode(shell.ExitNotFound, err, failure.Advice)
 	}
 	return shell.ErrorWithExitCode(shell.ExitCode(err), err, failure.Advice)
 }
 
 // describeWrites summarizes the written and the unchanged keys of a restore or copy.
-func describeWrites(keys transfer.WriteCounts) string {
+func describeWrites(keys bulk.WriteCounts) string {
 	return fmt.Sprintf("%s (%s), %s already present", shell.Plural(keys.Written, "key"), shell.Bytes(keys.Bytes), shell.FormatCount(keys.Unchanged))
 }
 
 // printOmissions prints what a restore or copy has left out.
-func printOmissions(s *shell.Session, keys transfer.WriteCounts, failures []error) {
+func printOmissions(s *shell.Session, keys bulk.WriteCounts, failures []error) {
 	if keys.Expired > 0 {
 		s.Logf("skipped %s: expired, by the clock of this machine", shell.Plural(keys.Expired, "key"))
 	}
 	for _, err := range failures {
 		s.Logf("%v", err)
 	}
-	if more := keys.Failed - transfer.MaxListedFailures; more > 0 {
+	if more := keys.Failed - bulk.MaxListedFailures; more > 0 {
 		s.Logf("… and %s more", shell.FormatCount(more))
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/spf13/cobra"
 
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -53,12 +53,12 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 		Example: exportExamples,
 		Args:    cobra.RangeArgs(1, 2),
 	}
-	var options transfer.ExportOptions
+	var options bulk.ExportOptions
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&options.Prefix, "prefix", "", "export only keys that start with `PREFIX`")
 	flags.BoolVar(&options.ValuesOnly, "values-only", false, "write only the values, one per line")
-	flags.StringVar(&options.Siblings, "siblings", transfer.AllSiblings, "`POLICY` for keys with siblings: export all, export the newest, or fail")
+	flags.StringVar(&options.Siblings, "siblings", bulk.AllSiblings, "`POLICY` for keys with siblings: export all, export the newest, or fail")
 	flags.StringVar(&options.Level, "consistency", "", "consistency `LEVEL` of the reads: 1 to n, one, local, quorum, each or all (default: each)")
 	flags.StringVar(&options.Level, "r", "", "the same as --consistency `LEVEL`")
 	flags.BoolVar(&options.Salvage, "salvage", false, "read without a quorum, even in a linearizable bucket, if a majority of the nodes is lost")
@@ -67,7 +67,7 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 		if options.Salvage && options.Level != "" {
 			return shell.UsageError(errors.New("--salvage reads without a quorum: omit --r and --consistency"))
 		}
-		if !slices.Contains([]string{transfer.AllSiblings, transfer.NewestSibling, transfer.FailOnSiblings}, options.Siblings) {
+		if !slices.Contains([]string{bulk.AllSiblings, bulk.NewestSibling, bulk.FailOnSiblings}, options.Siblings) {
 			return shell.UsageError(fmt.Errorf("--siblings %s: use all, newest or fail", options.Siblings))
 		}
 		ctx, stop := shell.CancelOnInterrupt(cmd.Context(), 0)
@@ -89,7 +89,7 @@ func fileArgument(args []string) string {
 
 // exportFile exports a bucket to path, or to standard output if path is "-", and reports the
 // result.
-func exportFile(ctx context.Context, s *shell.Session, options transfer.ExportOptions, path string) error {
+func exportFile(ctx context.Context, s *shell.Session, options bulk.ExportOptions, path string) error {
 	c, err := s.Dial(1)
 	if err != nil {
 		return err
@@ -128,14 +128,14 @@ func exportFile(ctx context.Context, s *shell.Session, options transfer.ExportOp
 
 	s.Logf("exported %s", statistics())
 	err = job.CheckComplete()
-	if err != nil && !errors.Is(err, transfer.ErrIncomplete) {
+	if err != nil && !errors.Is(err, bulk.ErrIncomplete) {
 		return shell.ErrorWithExitCode(shell.ExitFailure, err, "export without --values-only")
 	}
 	return err
 }
 
 // exportCompressed runs an export, with the compression that the file extension implies.
-func exportCompressed(ctx context.Context, job *transfer.Export, extension string, w io.Writer) error {
+func exportCompressed(ctx context.Context, job *bulk.Export, extension string, w io.Writer) error {
 	compressor, err := newCompressor(w, extension)
 	if err != nil {
 		return fmt.Errorf("compress: %w", err)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -140,7 +140,7 @@ func (im *importer) resumeFromCheckpoint(ctx context.Context) error {
 	return nil
 }
 
-func (im *importer) saveCheckpoint(progress transfer.Checkpoint) error {
+func (im *importer) saveCheckpoint(progress bulk.Checkpoint) error {
 	im.checkpoint.Checkpoint = progress
 	return im.checkpoint.save(im.checkpointPath, im.file)
 }
@@ -149,7 +149,7 @@ func (im *importer) saveCheckpoint(progress transfer.Checkpoint) error {
 // result.
 func (im *importer) importStream(ctx context.Context, s *shell.Session, input io.Reader) error {
 	startOffset := im.checkpoint.Offset
-	options := transfer.ImportOptions{
+	options := bulk.ImportOptions{
 		Bucket:   im.checkpoint.Bucket,
 		KeyField: im.checkpoint.KeyField,
 		Write:    *im.options,
@@ -189,12 +189,12 @@ func newCancelableReader(ctx context.Context, stream io.Reader) io.Reader {
 		_, err := io.Copy(writer, stream)
 		writer.CloseWithError(err)
 	}()
-	context.AfterFunc(ctx, func() { reader.CloseWithError(transfer.ErrInterrupted) })
+	context.AfterFunc(ctx, func() { reader.CloseWithError(bulk.ErrInterrupted) })
 	return reader
 }
 
 // progressText returns the progress line, with the remaining time if the size of the input is known.
-func (im *importer) progressText(progress transfer.ImportProgress, began time.Time, startOffset int64) string {
+func (im *importer) progressText(progress bulk.ImportProgress, began time.Time, startOffset int64) string {
 	offset := progress.Offset
 	stored := progress.Imported
 	text := fmt.Sprintf("import: %s, %s/s, %s", shell.Plural(stored, "record"), rateText(stored, began), shell.Bytes(offset))
@@ -209,18 +209,18 @@ func (im *importer) progressText(progress transfer.ImportProgress, began time.Ti
 
 // printSummary prints the failed lines and a summary. It returns the command's error, given that of
 // the import.
-func (im *importer) printSummary(s *shell.Session, progress transfer.ImportProgress, began time.Time, err error) error {
+func (im *importer) printSummary(s *shell.Session, progress bulk.ImportProgress, began time.Time, err error) error {
 	failed := progress.Failed
 	failures := progress.Failures
-	for _, failure := range failures[:min(len(failures), transfer.MaxListedFailures)] {
+	for _, failure := range failures[:min(len(failures), bulk.MaxListedFailures)] {
 		if failure.Key == "" {
 			s.Logf("line %d: %s", failure.Line, failure.Error)
 			continue
 		}
 		s.Logf("line %d (key %s): %s", failure.Line, failure.Key, failure.Error)
 	}
-	if failed > transfer.MaxListedFailures {
-		s.Logf("… and %s more failed lines", shell.FormatCount(failed-transfer.MaxListedFailures))
+	if failed > bulk.MaxListedFailures {
+		s.Logf("… and %s more failed lines", shell.FormatCount(failed-bulk.MaxListedFailures))
 	}
 
 	stored := progress.Imported
@@ -236,9 +236,9 @@ func (im *importer) printSummary(s *shell.Session, progress transfer.ImportProgr
 		next = "run the same command to continue after line " + shell.FormatCount(im.checkpoint.Line)
 	}
 	switch {
-	case errors.As(err, new(transfer.RetryTimeoutError)):
+	case errors.As(err, new(bulk.RetryTimeoutError)):
 		return shell.ErrorWithExitCode(shell.ExitUnavailable, err, "rondo status shows what is down; then "+next)
-	case errors.Is(err, transfer.ErrInterrupted):
+	case errors.Is(err, bulk.ErrInterrupted):
 		return shell.ErrorWithExitCode(shell.ExitFailure, err, next)
 	case err == nil && failed > 0:
 		return shell.SilentExitError(shell.ExitFailure)

@@ -12,13 +12,13 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
-	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 // restorer holds the flags of "rondo restore".
 type restorer struct {
-	options      transfer.RestoreOptions
+	options      bulk.RestoreOptions
 	at           string // selects the backup; "" = the newest
 	identityPath string
 }
@@ -128,7 +128,7 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	if err != nil {
 		return err
 	}
-	c, err := s.Dial(transfer.RestoreConcurrency)
+	c, err := s.Dial(bulk.RestoreConcurrency)
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 }
 
 // summary describes the parts of a restore that have run to their end.
-func (r *restorer) summary(result transfer.RestoreResult, b *backup.Backup, took time.Duration) string {
+func (r *restorer) summary(result bulk.RestoreResult, b *backup.Backup, took time.Duration) string {
 	verb := "restored"
 	if r.options.DryRun {
 		verb = "would restore"

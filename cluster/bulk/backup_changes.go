@@ -1,0 +1,238 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/backup"
+)
+
+const (
+	// optionalAttempts is for requests that a backup can do without.
+	optionalAttempts = 3
+
+	// keysPerListing is roughly how many keys can be read for the cost of one more listing.
+	keysPerListing = 20
+)
+
+var errNoDigests = errors.New("a replica is rebuilding its Merkle trees, or has outdated bucket settings")
+
+// errInheritedOutdated makes an incremental backup start again as a full one; see startOver.
+var errInheritedOutdated = errors.New("the keys of the previous backup cannot be inherited")
+
+// bucketsChangedReason is a reason to start over. The backup would otherwise save a dropped bucket without
+// its changed keys, or mixed with the keys of a new bucket of that name.
+const bucketsChangedReason = "buckets may have been created, dropped or reconfigured during the backup"
+
+// clusterDigests combines the api.Digests of all replica counts.
+type clusterDigests struct {
+	backup.Digests
+	replicas string
+	changes  [api.Sectors]uint32
+}
+
+func (d *clusterDigests) add(part *api.Digests) {
+	d.Epoch += part.Epoch
+	d.replicas += part.Replicas
+	for _, sector := range part.Sectors {
+		d.changes[sector.Sector] += sector.Changes
+		combined := &d.Sectors[sector.Sector]
+		if sector.Digest == api.UnknownDigest || *combined == api.UnknownDigest {
+			*combined = api.UnknownDigest
+		} else {
+			*combined ^= sector.Digest
+		}
+	}
+}
+
+// readPlan says which keys a backup reads. docs/design/backup.md explains why it may skip the others.
+type readPlan struct {
+	listed map[string]api.Bucket // without the excluded ones
+	sizes  map[string]api.BucketSize
+	before *clusterDigests // from before the first key was read; nil if there are none
+
+	// Of the inherited buckets, only the changed sectors are read. It is empty if all keys are read.
+	inherited map[string]api.Bucket
+	changed   []int // ascending
+}
+
+// planReads compares the cluster with the previous backup, and has the writer inherit what is unchanged.
+// Buckets that are not in first may be read only after inheritRest. Excluded buckets are added at once.
+func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, first []string) (*readPlan, error) {
+	for name, settings := range listing.Buckets {
+		if !settings.IsBackedUp() {
+			b.writer.BeginBucket(name, settings)
+		}
+	}
+	plan := &readPlan{listed: includedBuckets(listing.All()), sizes: listing.Estimates}
+	if b.options.MayMissWrites() {
+		b.writer.SetFullReason("changes cannot be tracked with salvage or a weaker consistency level")
+		return plan, nil
+	}
+	if len(plan.listed) == 0 {
+		b.writer.SetFullReason("the cluster has no buckets to read")
+		return plan, nil
+	}
+	plan.before = b.readDigests(ctx, plan.listed)
+	switch {
+	case plan.before == nil:
+		b.writer.SetFullReason("the replicas could not report what has changed")
+		return plan, nil
+	case b.fullReason != "":
+		b.writer.SetFullReason(b.fullReason)
+		return plan, nil
+	case b.previous == nil:
+		b.writer.SetFullReason("there is no previous backup of this cluster to build on")
+		return plan, nil
+	case !plan.hasAllBuckets(includedBuckets(b.previous.Buckets)):
+		b.writer.SetFullReason("a bucket of the previous backup is gone, or was recreated or excluded")
+		return plan, nil
+	}
+
+	changed, ok, err := b.writer.Inherit(ctx, &plan.before.Digests, first)
+	if ok {
+		plan.inherited = includedBuckets(b.previous.Buckets)
+		plan.changed = changed
+	}
+	return plan, err
+}
+
+// inheritRest prepares the writer for the buckets that planReads was not given.
+func (b *Backup) inheritRest(ctx context.Context, plan *readPlan) error {
+	if len(plan.inherited) == 0 {
+		return nil
+	}
+	fullReason, err := b.writer.InheritRest(ctx)
+	if fullReason != "" {
+		return b.startOver(fullReason)
+	}
+	return err
+}
+
+// startOver returns the error that makes Run begin again, and read all keys.
+func (b *Backup) startOver(reason string) error {
+	b.fullReason = reason
+	return errInheritedOutdated
+}
+
+// hasAllBuckets reports whether the saved buckets still exist, with the same immutable settings.
+func (p *readPlan) hasAllBuckets(saved map[string]api.Bucket) bool {
+	for name, settings := range saved {
+		current, isListed := p.listed[name]
+		if !isListed || wasRecreated(current, settings) {
+			return false
+		}
+	}
+	return true
+}
+
+// readDigests returns the digests that cover the buckets. If it cannot, it warns and returns nil.
+func (b *Backup) readDigests(ctx context.Context, buckets map[string]api.Bucket) *clusterDigests {
+	nameByN := map[int]string{}
+	for name, settings := range buckets {
+		nameByN[settings.N] = max(nameByN[settings.N], name)
+	}
+	digests := &clusterDigests{}
+	for _, n := range slices.Sorted(maps.Keys(nameByN)) {
+		var part *api.Digests
+		err := retry(ctx, optionalAttempts, func() (err error) {
+			part, err = admin.Digests(ctx, b.engine.Client, nameByN[n], b.options.Level)
+			return err
+		})
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err == nil && part.Epoch == "" {
+			err = errNoDigests
+		}
+		if err != nil {
+			b.engine.warnf("cannot track changes, so the next backup will read all keys: %v", err)
+			return nil
+		}
+		digests.add(part)
+	}
+	return digests
+}
+
+// sectorParameters returns the parameter "sectors" for each listing that a bucket needs. "" omits it.
+func (p *readPlan) sectorParameters(bucket string) (parameters []string) {
+	if p.before == nil {
+		return []string{""}
+	}
+	_, isInherited := p.inherited[bucket]
+	isSmall := p.sizes[bucket].Keys < int64(len(p.changed)/api.MaxListedSectors*keysPerListing)
+	if !isInherited || isSmall {
+		return []string{"all"}
+	}
+	for sectors := range slices.Chunk(p.changed, api.MaxListedSectors) {
+		numbers := make([]string, len(sectors))
+		for i, sector := range sectors {
+			numbers[i] = strconv.Itoa(sector)
+		}
+		parameters = append(parameters, strings.Join(numbers, ","))
+	}
+	return parameters
+}
+
+// inherits reports whether the keys of a bucket in a sector come from the previous backup.
+func (p *readPlan) inherits(bucket string, sector int) bool {
+	_, isInherited := p.inherited[bucket]
+	_, hasChanged := slices.BinarySearch(p.changed, sector)
+	return isInherited && !hasChanged
+}
+
+// addKeys adds the keys of a page to the writer, except for those that it has inherited.
+func (b *Backup) addKeys(ctx context.Context, plan *readPlan, bucket string, page *api.Page[api.Object]) error {
+	if plan.before != nil {
+		if len(page.Sectors) != len(page.Keys) {
+			return errors.New("the node did not report the sectors of the keys")
+		}
+		for _, sector := range page.ExpiringSectors {
+			plan.before.Sectors[sector] = api.UnknownDigest
+		}
+	}
+	for i, object := range page.Keys {
+		var err error
+		switch {
+		case len(object.Values) == 0: // deleted while the page was being read
+		case plan.before == nil:
+			err = b.writer.Add(ctx, string(object.Key), object.Values)
+		case !plan.inherits(bucket, int(page.Sectors[i])):
+			err = b.writer.AddInSector(ctx, string(object.Key), object.Values, int(page.Sectors[i]))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recordDigests saves the digests of the sectors that no replica has changed while the keys were read.
+// Equal digests would not prove that: a key may have been written, saved, deleted and garbage collected.
+func (b *Backup) recordDigests(ctx context.Context, plan *readPlan) error {
+	before := plan.before
+	if before == nil {
+		return nil
+	}
+	after := b.readDigests(ctx, plan.listed)
+	isSameEpoch := after != nil && after.Epoch == before.Epoch
+	if !isSameEpoch && len(plan.inherited) > 0 {
+		return b.startOver(bucketsChangedReason)
+	}
+	if !isSameEpoch || after.replicas != before.replicas {
+		return nil
+	}
+	for sector := range api.Sectors {
+		if after.changes[sector] != before.changes[sector] {
+			before.Sectors[sector] = api.UnknownDigest
+		}
+	}
+	b.writer.SetDigests(&before.Digests)
+	return nil
+}

@@ -1,0 +1,249 @@
+package bulk
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/pacing"
+)
+
+// batchSender collects records into batches, and stores up to ImportOptions.Parallel batches
+// concurrently, in no particular order. Its methods must be called from one goroutine.
+type batchSender struct {
+	importer *Import
+	requests *errgroup.Group
+	ctx      context.Context // ends when a batch fails, which stops the retries of the others
+	keys     map[string]bool // of all records that were added
+	keyBytes int             // approximate size of keys
+
+	batch     []record  // not sent yet
+	batchSize int64     // memory that batch has acquired from the budget
+	lastFlush time.Time // for maxBatchDelay
+}
+
+func newBatchSender(ctx context.Context, im *Import) *batchSender {
+	requests, ctx := errgroup.WithContext(ctx)
+	requests.SetLimit(im.options.Parallel)
+	return &batchSender{importer: im, requests: requests, ctx: ctx, keys: map[string]bool{}, lastFlush: time.Now()}
+}
+
+// add appends a record to the current batch, and sends that if it is full. It blocks while too many
+// requests are in flight, or too much memory is in use.
+func (b *batchSender) add(rec record) {
+	if rec.needsOwnRequest() {
+		b.flush()
+	}
+	const entryOverhead = 32 // bytes
+	b.keys[rec.key] = true
+	b.keyBytes += len(rec.key) + entryOverhead
+	b.importer.budget.Acquire(rec.size, 0)
+	b.batch = append(b.batch, rec)
+	b.batchSize += rec.size
+
+	isFull := len(b.batch) == maxBatchLines || b.batchSize >= maxBatchBytes
+	if isFull || rec.needsOwnRequest() || time.Since(b.lastFlush) > maxBatchDelay {
+		b.flush()
+	}
+}
+
+// flush starts to store the current batch, unless that is empty.
+func (b *batchSender) flush() {
+	b.lastFlush = time.Now()
+	if len(b.batch) == 0 {
+		return
+	}
+	records := b.batch
+	size := b.batchSize
+	b.batch = nil
+	b.batchSize = 0
+	b.requests.Go(func() error {
+		defer b.importer.budget.Release(size)
+		defer records[0].memory.Release() // a record that has any is alone in its batch
+		return b.importer.storeBatchWithRetries(b.ctx, records)
+	})
+}
+
+// wait sends the last batch, waits for all requests, and returns the first error. The sender cannot
+// be used afterwards.
+func (b *batchSender) wait() error {
+	b.flush()
+	return b.requests.Wait()
+}
+
+// storeBatchWithRetries stores a batch, and retries temporary failures on each node in turn. It
+// makes at least one attempt, even if ctx has ended. The writes are blind, so a retry replaces
+// whatever an attempt with an unknown outcome has left.
+func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) error {
+	firstNode := rand.IntN(1 << 20) // spreads the batches over the nodes; Prefer wraps around
+	var deadline time.Time
+	lastProgress := 0 // the last attempt that has finished a record
+	for attempt := 0; attempt == 0 || ctx.Err() == nil; attempt++ {
+		before := len(records)
+		// A request in flight is not cancelled, so that an interrupted round can still complete.
+		var err error
+		records, err = im.tryStoreBatch(context.WithoutCancel(ctx), im.engine.Client.Prefer(firstNode+attempt), records)
+		if len(records) == 0 {
+			return nil
+		}
+		if isFatal(err) {
+			return fmt.Errorf("line %d: %w", records[0].line, err)
+		}
+
+		im.retries.Add(int64(len(records)))
+		// A batch that replaces large values can take many attempts, each of which stores a few lines.
+		if attempt == 0 || len(records) < before {
+			lastProgress = attempt
+			deadline = time.Now().Add(im.options.RetryFor)
+		}
+		delay := nodeRetry.Delay(attempt-lastProgress, err)
+		if time.Now().Add(delay).After(deadline) {
+			return RetryTimeoutError{line: records[0].line, retryFor: im.options.RetryFor, lastErr: err}
+		}
+		_ = pacing.Sleep(ctx, delay) // the loop condition checks ctx
+	}
+	return ErrInterrupted
+}
+
+// tryStoreBatch tries once to store records. It returns those that are neither stored nor failed
+// permanently, with the error of one of them.
+func (im *Import) tryStoreBatch(ctx context.Context, c *client.Client, records []record) (remaining []record, err error) {
+	records = im.dropExpired(records)
+	if len(records) == 0 {
+		return nil, nil
+	}
+	if len(records) > 1 && records[0].unbatched {
+		return im.tryStoreIndividually(ctx, c, records)
+	}
+
+	results, requestErr := im.sendRecords(ctx, c, records)
+
+	// If a whole batch is rejected, one of its lines may be the cause. An empty batch tells whether
+	// the problem lies elsewhere, such as in the name of the bucket.
+	commonErr := requestErr // the error that any line would get
+	isRejected := requestErr != nil && !client.IsTemporary(requestErr) && !isFatal(requestErr)
+	if isRejected && !records[0].needsOwnRequest() {
+		_, commonErr = c.With(im.options.Write).Batch(ctx, im.options.Bucket, nil)
+		if commonErr == nil && len(records) > 1 {
+			return im.tryStoreIndividually(ctx, c, records)
+		}
+	}
+	if allForbidden(results) {
+		commonErr = &client.Error{Problem: results[0].Problem}
+	}
+	if im.mustAbort(commonErr, records) {
+		return records, fatalError{commonErr}
+	}
+	return im.recordResults(records, results, requestErr)
+}
+
+// tryStoreIndividually is like tryStoreBatch, with one request for each record.
+func (im *Import) tryStoreIndividually(ctx context.Context, c *client.Client, records []record) (remaining []record, lastErr error) {
+	for _, rec := range records {
+		rec.unbatched = true
+		rest, err := im.tryStoreBatch(ctx, c, []record{rec})
+		if isFatal(err) {
+			return rest, err
+		}
+		if err != nil {
+			remaining = append(remaining, rest...)
+			lastErr = err
+		}
+	}
+	return remaining, lastErr
+}
+
+// dropExpired removes the expired values from records. It counts and omits records that have none
+// left.
+func (im *Import) dropExpired(records []record) []record {
+	now := time.Now()
+	var live []record
+	for _, rec := range records {
+		rec.values = unexpiredVersions(rec.values, now)
+		if len(rec.values) == 0 {
+			im.expired.Add(1)
+			continue
+		}
+		live = append(live, rec)
+	}
+	return live
+}
+
+// sendRecords writes records in one request, and returns a result for each unless that request fails.
+func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []record) (results []api.Result, err error) {
+	options := im.options.Write
+	bucket := im.options.Bucket
+
+	// With a key field, the lines are new values, to which the bucket's TTL applies. Otherwise they
+	// are exported versions, which are restored with their own expiry times.
+	areNewValues := im.options.KeyField != ""
+	if first := records[0]; areNewValues && first.needsOwnRequest() {
+		options.ContentType = first.values[0].ContentType
+		written, err := c.With(options).Put(ctx, bucket, first.key, first.values[0].Data)
+		if err != nil {
+			return nil, err
+		}
+		return []api.Result{{Problem: api.Problem{Status: http.StatusOK, Context: written.Context}, Expires: written.Expires}}, nil
+	}
+
+	writes := make([]api.Operation, len(records))
+	for i, rec := range records {
+		writes[i].Key = api.Key(rec.key)
+		if areNewValues {
+			writes[i].Value = rec.values[0]
+		} else {
+			writes[i].Restore = rec.values
+		}
+	}
+	return c.With(options).Batch(ctx, bucket, writes)
+}
+
+// allForbidden reports whether a batch has results, and the user lacks the permission for all of
+// them.
+func allForbidden(results []api.Result) bool {
+	isAllowed := func(result api.Result) bool { return result.Status != http.StatusForbidden }
+	return len(results) > 0 && !slices.ContainsFunc(results, isAllowed)
+}
+
+// mustAbort reports whether an error that all records of a request have received ends the import.
+func (im *Import) mustAbort(err error, records []record) bool {
+	switch {
+	case err == nil:
+		return false
+	case isForbidden(err):
+		// A single denied key is only a failed line if the user has been able to write others.
+		return len(records) > 1 || im.stored.Load() == 0
+	case isFatal(err):
+		return true
+	}
+	return !client.IsTemporary(err) && !records[0].needsOwnRequest()
+}
+
+// recordResults counts the stored and the failed records of one request, and returns the rest as
+// tryStoreBatch does.
+func (im *Import) recordResults(records []record, results []api.Result, requestErr error) (remaining []record, lastErr error) {
+	for i, rec := range records {
+		err := operationError(requestErr, results, i)
+		switch {
+		case err == nil:
+			im.stored.Add(1)
+			im.storedBytes.Add(int64(dataSize(rec.values)))
+			im.sample.CompareAndSwap(nil, &SampleKey{Key: api.Key(rec.key), Context: results[i].Context, Expires: results[i].Expires})
+		case isFatal(err):
+			return records[i:], fatalError{err}
+		case client.IsTemporary(err):
+			remaining = append(remaining, rec)
+			lastErr = err
+		default:
+			im.recordFailure(rec.line, rec.key, err)
+		}
+	}
+	return remaining, lastErr
+}

@@ -1,0 +1,73 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/pacing"
+)
+
+// maxAttempts is how many times in a row a request may fail before an operation gives up.
+const maxAttempts = 20
+
+// nodeRetry is the policy for requests to nodes.
+var nodeRetry = pacing.Retry{
+	Backoff:     pacing.Backoff{Initial: 100 * time.Millisecond, Max: 5 * time.Second, Jitter: true},
+	IsTemporary: client.IsTemporary,
+	RetryAfter:  retryAfter,
+}
+
+// retryAfter returns the delay that a node has requested with a Retry-After header, or 0.
+func retryAfter(err error) time.Duration {
+	var problem *client.Error
+	if errors.As(err, &problem) {
+		return problem.RetryAfter
+	}
+	return 0
+}
+
+// retry repeats a request that fails temporarily, without reporting the failures.
+func retry(ctx context.Context, attempts int, request func() error) error {
+	return retrier{attempts: attempts}.do(ctx, request)
+}
+
+// retrier repeats requests that fail temporarily, with the delays of nodeRetry.
+type retrier struct {
+	attempts int         // maximum number of attempts per request
+	report   func(error) // called with the first temporary error of each request; may be nil
+}
+
+// newLoggingRetrier returns a retrier that logs the first failure of a request immediately, because
+// all attempts together can take more than a minute. If a quorum is lost, it also logs
+// quorumAdvice.
+func (e Engine) newLoggingRetrier(attempts int, quorumAdvice string) retrier {
+	report := func(err error) {
+		e.warnf("%v; retrying", err)
+		if isQuorumLost(err) {
+			e.notef("%s", quorumAdvice)
+		}
+	}
+	return retrier{attempts: attempts, report: report}
+}
+
+// do runs request until it succeeds, fails permanently, or has used up its attempts. If ctx ends,
+// it returns ErrInterrupted.
+func (r retrier) do(ctx context.Context, request func() error) error {
+	policy := nodeRetry
+	policy.Attempts = r.attempts
+	mustReport := r.report != nil
+	err := policy.Do(ctx, func() (bool, error) {
+		err := request()
+		if err != nil && mustReport && ctx.Err() == nil && policy.IsTemporary(err) {
+			mustReport = false
+			r.report(err)
+		}
+		return false, err
+	})
+	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
+		return ErrInterrupted
+	}
+	return err
+}

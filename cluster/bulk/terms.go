@@ -1,0 +1,78 @@
+package bulk
+
+// Terms are the words with which errors and warnings refer to options and to other operations, so that
+// their advice fits the interface that the user has.
+type Terms struct {
+	// Commands or requests.
+	Repeat        string // followed by "again" or "to continue"
+	Status        string // shows the nodes and the last backup
+	ListBackups   string
+	DeleteBackup  string
+	ReleaseBackup string // ends the protection of a kept backup
+	ForceBackup   string // takes a location over
+	AddUser       string
+	AddBackupUser string // creates a user who can read all buckets
+	GrantAdmin    string
+	SalvageBucket string
+	ExcludeBucket string
+
+	// Options of backups and restores.
+	WeakerBackup string // followed by flags that only the CLI has
+	Force        string // deletes or keeps a backup in the location of another cluster
+	MaxPause     string
+	EncryptTo    string
+	Identity     string
+	SelectBackup string // followed by the name of a backup, or by nothing
+	Users        string
+	Bucket       string
+	As           string
+	Prefix       string
+	KeepSettings string
+
+	// Options of exports and imports.
+	LocalReads    string
+	Salvage       string
+	NewestSibling string
+	KeyField      string
+}
+
+// APITerms are the terms for operations that a node runs.
+var APITerms = Terms{
+	Repeat:        "send the same request",
+	Status:        "GET /v1/cluster",
+	ListBackups:   "GET /v1/backups",
+	DeleteBackup:  "DELETE /v1/backups/ID",
+	ReleaseBackup: `PATCH /v1/backups/ID and the body {"keep_until":null}`,
+	ForceBackup:   `POST /v1/backups and the body {"force":true}`,
+	Force:         "force=true",
+	AddUser:       "POST /v1/users/NAME",
+	AddBackupUser: "POST /v1/users/NAME",
+	GrantAdmin:    "PUT /v1/users/NAME",
+	SalvageBucket: "GET /v1/export/BUCKET?salvage=true",
+	ExcludeBucket: `PATCH /v1/buckets/BUCKET {"backup":false}`,
+	MaxPause:      `"max_pause" (for the schedule: --backup-max-pause, RONDO_BACKUP_MAX_PAUSE)`,
+	WeakerBackup:  `export the buckets with GET /v1/export/BUCKET?consistency=local, or run "rondo backup"`,
+	EncryptTo:     "--backup-encrypt-to (RONDO_BACKUP_ENCRYPT_TO)",
+	Identity:      "the node's setting --backup-identity-file (RONDO_BACKUP_IDENTITY_FILE)",
+	SelectBackup:  "the ID",
+	Users:         `"users"`,
+	Bucket:        `"bucket"`,
+	As:            `"as"`,
+	Prefix:        `"prefix"`,
+	KeepSettings:  `"keep_settings"`,
+	LocalReads:    "consistency=local",
+	Salvage:       "salvage=true",
+	NewestSibling: "siblings=newest",
+	KeyField:      "key_field",
+}
+
+// nodesDownAdvice says what to do about a lost quorum if no option helps.
+func (t Terms) nodesDownAdvice() string { return t.Status + " shows which nodes are down" }
+
+// TakeoverAdvice says what to do if a backup fails with backup.ErrNotOwner.
+func (t Terms) TakeoverAdvice() string {
+	return "choose another location or, if this cluster has all the data and should be the one that backs up here, take the location over with " + t.ForceBackup
+}
+
+// unreadableAdvice says what to do about store.ErrUnreadable.
+const unreadableAdvice = "a file that cannot be read may be intact: check the permissions and the storage, and try again"
