@@ -9,7 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 )
 
 // bucketSetter is admin.SetBucket or admin.RestoreBucketSettings.

@@ -15,7 +15,7 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/internal/humanize"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/cluster/auth"
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"

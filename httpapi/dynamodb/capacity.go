@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/rondodb/rondo/cluster/table/item"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 )
 
 // readUnits returns the capacity units that DynamoDB charges for reading so many bytes.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/rondodb/rondo/cluster/table/item"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 )
 
 // The types in this file have the names and fields of DynamoDB's JSON for tables.

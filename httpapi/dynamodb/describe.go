@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/table/item"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/quorum"
 )

@@ -13,7 +13,8 @@
 //   - A write that depends on the old item is applied only if the item's revision is unchanged.
 //
 // The subpackages do no I/O: expression has the expression language, and sigv4 the signatures. The data
-// model and the definition of a table are in cluster/table, because restores and imports need them too.
+// model and the definition of a table are in cluster/dynamotable, because restores and imports need
+// them too.
 //
 // Files:
 //

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/cluster/auth"
-	"github.com/rondodb/rondo/cluster/table/item"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
 	"github.com/rondodb/rondo/quorum"
 )

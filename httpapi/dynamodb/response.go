@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/call"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"

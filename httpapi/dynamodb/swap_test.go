@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/table/item"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/internal/budget"

@@ -3,8 +3,8 @@ package kv
 import (
 	"fmt"
 
-	"github.com/rondodb/rondo/cluster/table/item"
-	"github.com/rondodb/rondo/cluster/table/schema"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"

@@ -1,6 +1,6 @@
 package expression
 
-import "github.com/rondodb/rondo/cluster/table/item"
+import "github.com/rondodb/rondo/cluster/dynamotable/item"
 
 // KeyTerm is the part of a key condition that concerns one attribute.
 type KeyTerm struct {

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 )
 
 // maxLegacyEntries limits the attributes in one legacy parameter. It is as many as the longest

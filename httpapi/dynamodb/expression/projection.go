@@ -1,6 +1,6 @@
 package expression
 
-import "github.com/rondodb/rondo/cluster/table/item"
+import "github.com/rondodb/rondo/cluster/dynamotable/item"
 
 // Projection selects parts of items. A nil Projection selects everything.
 type Projection struct {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 )
 
 // verb is the keyword of a clause of an update.

@@ -2,7 +2,7 @@ package schema
 
 import (
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 )
 
 // DecodeValue returns the item in a value of the table's bucket. It fails unless the value is an item

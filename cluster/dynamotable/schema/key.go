@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/storage/fields"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/fields"
 )
