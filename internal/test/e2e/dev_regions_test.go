@@ -12,7 +12,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-// The commands in the startup message do what their comments say. Cutting the link also stops
+// The commands in the startup message do what their labels say. Cutting the link also stops
 // gossip.
 func TestDevRegions(t *testing.T) {
 	t.Parallel()
@@ -23,7 +23,7 @@ func TestDevRegions(t *testing.T) {
 			first := s.until(`^  n1 +(http://\S+)  eu \((primary|replica)\)$`)
 			console := s.until(`with fault injection: (http://\S+)$`)[1]
 			s.until(`^Ctrl-C stops it\.$`)
-			script := regexp.MustCompile(`(?m)^  (curl|sleep) .*$`).FindAllString(s.text.String(), -1)
+			script := regexp.MustCompile(`(?m)^  (curl|echo|sleep) .*$`).FindAllString(s.text.String(), -1)
 			out := runShell(t, strings.Join(script, "\n"))
 			var statuses []string
 			for _, match := range regexp.MustCompile(`(?m)^(\d+) in `).FindAllStringSubmatch(out, -1) {

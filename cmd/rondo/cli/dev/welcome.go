@@ -12,6 +12,8 @@ import (
 
 // printWelcome prints the addresses of the nodes, example commands, and what happens next. play may
 // be nil.
+//
+// The examples are labeled with echo, because an interactive zsh does not accept comments by default.
 func printWelcome(w io.Writer, opts options, nodes []*proc.Process, play *playground, startupTime time.Duration) {
 	fmt.Fprintf(w, "Rondo is ready: %d nodes, formed in %d ms. Data and logs: %s\n\n", len(nodes), startupTime.Milliseconds(), opts.data)
 	var urls []string
@@ -75,21 +77,21 @@ func printExamples(w io.Writer, urls []string) {
 	fmt.Fprintf(w, `
 Paste into another terminal:
 
-  # write through one node, read through another
+  echo '# write through one node, read through another'
   curl -X PUT %[1]s/v1/kv/carts/alice -d '{"items":["tea"]}'
   curl %[2]s/v1/kv/carts/alice
 
-  # two devices have read a cart, and both change it: both versions are kept
+  echo '# two devices have read a cart, and both change it: both versions are kept'
   curl -X PUT %[1]s/v1/kv/carts/bob -d '["tea"]'
   SEEN=$(curl -sI %[1]s/v1/kv/carts/bob | tr -d '\r' | sed -n 's/^Rondo-Context: //p')
   curl -X PUT %[1]s/v1/kv/carts/bob -H "Rondo-Context: $SEEN" -d '["tea","milk"]'
   curl -X PUT %[2]s/v1/kv/carts/bob -H "Rondo-Context: $SEEN" -d '["tea","bread"]'
   curl %[1]s/v1/kv/carts/bob
 
-  # show what each replica stores
+  echo '# show what each replica stores'
   curl %[1]s/v1/explain/carts/bob
 
-  # make a backup
+  echo '# make a backup'
   curl -X POST '%[1]s/v1/backups?wait=1m'
 
 `, urls[0], urls[len(urls)-1])
@@ -101,12 +103,12 @@ func printSecureExamples(w io.Writer, first *proc.Process) {
 The cluster is secured: clients must authenticate with the cluster secret or as a user.
 Paste into another terminal:
 
-  # with the secret, you are admin
+  echo '# with the secret, you are admin'
   export RONDO_SECRET_FILE=%[2]q RONDO_NODE=%[1]s
   rondo put carts alice '{"items":["tea"]}'
   rondo status --all
 
-  # create a user with limited permissions
+  echo '# create a user with limited permissions'
   PASSWORD=$(rondo user add alice --write carts)
   rondo ca > ca.pem
   curl --cacert ca.pem -u "alice:$PASSWORD" %[1]s/v1/kv/carts/alice
@@ -136,14 +138,14 @@ func printRegionExamples(w io.Writer, o options, nodes []*proc.Process, play *pl
 	fmt.Fprintf(w, `
 Paste into another terminal:
 
-  # write in %[1]s and read in %[2]s: local waits for no other region
+  echo '# write in %[1]s and read in %[2]s: local waits for no other region'
   %[3]s
   sleep 1; %[4]s
 
-  # quorum waits for a round trip between regions
+  echo '# quorum waits for a round trip between regions'
   %[5]s
 
-  # cut the link between the regions: local still works, quorum fails
+  echo '# cut the link between the regions: local still works, quorum fails'
   curl -s -X POST %[6]s/play/link/cut
   %[3]s
   %[5]s
