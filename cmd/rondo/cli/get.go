@@ -40,7 +40,9 @@ const getExamples = `  rondo get carts alice
   rondo get carts alice --context-file alice.ctx > alice.json
   rondo get carts alice -o json --receipt
   rondo get carts alice --r 1 --node http://n3:7070
-  rondo get carts alice --sloppy        # also read from fallback replicas`
+
+  # also read from fallback replicas
+  rondo get carts alice --sloppy`
 
 func newGetCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -158,9 +160,9 @@ func versionsText(object *api.Object, keyArgs string) string {
 		return table.String()
 	}
 	return table.String() + fmt.Sprintf(`
-%d versions were written concurrently. To resolve them:
-  rondo get %[2]s --context-file FILE -o json     # all versions in full
-  rondo put %[2]s MERGED --context-file FILE      # replaces exactly those
+%d versions were written concurrently. To resolve them, read them in full, and then replace them:
+  rondo get %[2]s --context-file FILE -o json
+  rondo put %[2]s MERGED --context-file FILE
 `, len(object.Values), keyArgs)
 }
 

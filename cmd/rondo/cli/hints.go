@@ -22,7 +22,9 @@ The command queries one node, or every node with --all.`
 
 const hintsExamples = `  rondo hints
   rondo hints --all
-  rondo hints pause --all     # during network maintenance
+
+  # during network maintenance
+  rondo hints pause --all
   rondo hints resume --all`
 
 const hintsListHelp = `List the pending hints, by target node.`

@@ -133,6 +133,14 @@ func flagTable(flags *pflag.FlagSet) string {
 	return table
 }
 
+// By default, an interactive zsh passes a trailing comment to the command as arguments.
+func TestExamplesHaveNoTrailingComments(t *testing.T) {
+	root := newRootCommand(&shell.Session{})
+	for _, cmd := range append(runnableCommands(root), root) {
+		assert.NotRegexp(t, `\S +#`, cmd.Example, "Example of %s", cmd.CommandPath())
+	}
+}
+
 var escapeCell = strings.NewReplacer("|", `\|`, "*", `\*`).Replace
 
 func examplesBlock(cmd *cobra.Command) string {

@@ -160,8 +160,11 @@ Exit codes of the client commands, unless a command's help says otherwise:
     4  cluster unreachable, unavailable or timed out
     5  precondition of a conditional write failed`
 
-const rootExamples = `  rondo dev                                  # a cluster of three nodes
-  rondo put carts alice '{"items":["tea"]}'  # in another terminal
+const rootExamples = `  # a cluster of three nodes
+  rondo dev
+
+  # in another terminal
+  rondo put carts alice '{"items":["tea"]}'
   rondo get carts alice
   rondo status`
 

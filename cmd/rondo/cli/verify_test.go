@@ -134,7 +134,7 @@ func TestVerifyBucketWithoutSiblings(t *testing.T) {
 func TestVerifyHelp(t *testing.T) {
 	stdout, _, code := rondo(t, newFake(t), "", "verify", "--help")
 	assert.Equal(t, shell.ExitOK, code)
-	assert.Contains(t, stdout, "Examples:\n  rondo dev --chaos")
+	assert.Contains(t, stdout, "Examples:\n  # a local cluster with fault injection\n  rondo dev --chaos\n")
 	assert.Contains(t, stdout, "Exit codes:\n\n    0 ")
 }
 

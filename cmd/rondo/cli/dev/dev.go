@@ -98,12 +98,20 @@ violated; otherwise the data and the history are kept.`
 const devExamples = `  rondo dev
   rondo dev --nodes 5 --data ./dev-data
   rondo dev --slow 50ms --backup-interval 1h
-  rondo dev --secure                # with TLS and authentication
-  rondo dev --regions eu,us         # six nodes, 80 ms between the regions
+
+  # with TLS and authentication
+  rondo dev --secure
+
+  # six nodes, by default with 80 ms between the regions
+  rondo dev --regions eu,us
   rondo dev --regions eu,us:replica --region-delay 150ms
-  rondo dev --chaos                 # run "rondo verify" in another terminal
+
+  # with faults; run "rondo verify" in another terminal
+  rondo dev --chaos
   rondo dev --chaos=harsh --every 3s
-  rondo dev --verify                # load, faults and consistency check`
+
+  # load, faults and consistency check
+  rondo dev --verify`
 
 // New returns the command "rondo dev".
 func New(s *shell.Session) *cobra.Command {

@@ -54,12 +54,19 @@ Exit codes:
     2  invalid command line
     4  inconclusive: the cluster is unavailable, or the history is insufficient`
 
-const verifyExamples = `  rondo dev --chaos                # a local cluster with fault injection
+const verifyExamples = `  # a local cluster with fault injection
+  rondo dev --chaos
   rondo verify
+
+  # your own cluster
   rondo verify --node http://10.0.0.1:7070,http://10.0.0.2:7070 --duration 10m --history run.jsonl
-  docker kill -s KILL rondo-2      # kill a node during the run; restart it before the end
+
+  # kill or pause a node during the run; bring it back before the end
+  docker kill -s KILL rondo-2
   kill -STOP 4711; sleep 5; kill -CONT 4711
-  rondo verify --check run.jsonl   # check a saved history, or one from another tool`
+
+  # check a saved history, or one from another tool
+  rondo verify --check run.jsonl`
 
 // New returns the command "rondo verify".
 func New(s *shell.Session) *cobra.Command {
