@@ -1,5 +1,5 @@
-// Package budget limits the memory that in-flight requests use, with a fair share for each user, and the
-// memory of bulk work such as backups.
+// Package budget limits the number of in-flight requests and the memory that they use, with a fair share
+// for each user, and the memory of bulk work such as backups.
 package budget
 
 import "sync"
