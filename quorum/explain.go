@@ -48,16 +48,11 @@ type ReplicaState struct {
 // Nodes further down are listed only if they hold a hint. A replica that does not respond is part
 // of the result, and not an error.
 func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, error) {
-	if e := c.lists.takeShare(ctx); e != nil {
+	if e := c.admitOperation(ctx, &c.lists); e != nil {
 		e.Outcome = ""
 		return Explanation{}, e
 	}
-	defer c.lists.releaseShare(ctx)
-	if e := c.admitOperation(&c.lists); e != nil {
-		e.Outcome = ""
-		return Explanation{}, e
-	}
-	defer c.releaseAdmission(&c.lists)
+	defer c.releaseAdmission(ctx, &c.lists)
 	t, e := c.locateReplicas(key)
 	if e != nil {
 		e.Outcome = ""

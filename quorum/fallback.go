@@ -279,10 +279,10 @@ func (c *Coordinator) HandleFallback(ctx context.Context, from ring.NodeID, ring
 	if err != nil {
 		return nil, message.NewRefusal("fallback replica: %v", err)
 	}
-	if e := c.admitOperation(&c.fallbacks); e != nil {
+	if e := c.admitOperation(ctx, &c.fallbacks); e != nil {
 		return nil, &message.Refusal{Text: e.Detail, Kind: health.Overloaded}
 	}
-	defer c.releaseAdmission(&c.fallbacks)
+	defer c.releaseAdmission(ctx, &c.fallbacks)
 
 	response, err := c.replica.ServeFallback(from, ringVersion, &req)
 	if err != nil {

@@ -109,13 +109,13 @@ type ListPage struct {
 // ListOptions.By, they are returned in the order of the indexed values. Otherwise the order is
 // unspecified.
 func (c *Coordinator) List(ctx context.Context, bucket string, options ListOptions) (ListPage, error) {
-	limiter := &c.lists
+	kind := &c.lists
 	if settings := c.config.Buckets.Get(bucket); settings.IsPrefixInOneGroup(options.Prefix) || options.By != "" {
-		limiter = &c.pages
+		kind = &c.pages
 	}
 
 	var page ListPage
-	err := c.serveClientOperation(ctx, limiter, func(ctx context.Context) *request.Error {
+	err := c.serveClientOperation(ctx, kind, func(ctx context.Context) *request.Error {
 		if err := c.config.Buckets.AwaitReadable(ctx, bucket); err != nil {
 			return err
 		}

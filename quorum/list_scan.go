@@ -336,13 +336,13 @@ func (c *Coordinator) HandleList(ctx context.Context, _ ring.NodeID, ringVersion
 
 // scanLocal runs a scan on the local replica, subject to admission control. It may block on the disk.
 func (c *Coordinator) scanLocal(ctx context.Context, ringVersion uint64, req *replica.ScanRequest) (replica.ScanResponse, error) {
-	limiter := &c.scans
+	kind := &c.scans
 	if req.Page != nil {
-		limiter = &c.pageScans
+		kind = &c.pageScans
 	}
-	if err := c.admitOperation(limiter); err != nil {
+	if err := c.admitOperation(ctx, kind); err != nil {
 		return replica.ScanResponse{}, &message.Refusal{Text: err.Detail, Kind: health.Overloaded}
 	}
-	defer c.releaseAdmission(limiter)
+	defer c.releaseAdmission(ctx, kind)
 	return c.replica.Scan(ctx, ringVersion, req)
 }

@@ -76,8 +76,8 @@ func (k *keyQueue) listFor(w *lockWaiter) *waiterList {
 
 // lockQueues holds the requests that wait for each key. It is safe for concurrent use.
 type lockQueues struct {
-	locks    *budget.Quota
-	requests *budget.Quota
+	locks    *budget.Limit
+	requests *budget.Limit
 	bytes    *budget.Budget
 
 	waiters  atomic.Int64
@@ -89,14 +89,14 @@ type lockQueues struct {
 
 func newLockQueues() *lockQueues {
 	return &lockQueues{
-		locks:    budget.NewQuota(maxWaitingLocks),
-		requests: budget.NewQuota(maxWaitingRequests),
+		locks:    budget.NewDividedLimit("waiting_locks", maxWaitingLocks),
+		requests: budget.NewDividedLimit("waiting_requests", maxWaitingRequests),
 		bytes:    budget.New(maxWaitingBytes),
 		queues:   map[ring.Key]*keyQueue{},
 	}
 }
 
-func (q *lockQueues) placesFor(w *lockWaiter) *budget.Quota {
+func (q *lockQueues) placesFor(w *lockWaiter) *budget.Limit {
 	if w.isTransaction() {
 		return q.locks
 	}
@@ -138,9 +138,12 @@ func (q *lockQueues) join(w *lockWaiter) *request.Error {
 		return queueFullError(w.key, fmt.Sprintf("%d requests are already waiting for it", maxWaitersPerKey))
 	}
 	reserved, ok := q.bytes.TryAcquire(int64(w.size), 0)
-	if !ok || !q.placesFor(w).TryAcquire(w.user, 1) {
+	if !ok {
+		return queueFullError(w.key, "too many bytes of values are already waiting on its leader")
+	}
+	if err := q.placesFor(w).TryAcquire(w.user, 1); err != nil {
 		q.bytes.Release(reserved)
-		return queueFullError(w.key, "too many requests are already waiting on its leader")
+		return queueFullError(w.key, err.Error()+" on its leader")
 	}
 	w.reserved = reserved
 	q.waiters.Add(1)

@@ -133,8 +133,8 @@ func TestLockWaitsForATurn(t *testing.T) {
 func TestReleaseHasReservedCapacity(t *testing.T) {
 	withLockedKey(t, func(t *testing.T, k *lockedKey) {
 		for _, c := range []*Coordinator{k.leader, k.other} {
-			c.writes.inFlight.Store(c.writes.limit)
-			c.locks.inFlight.Store(c.locks.limit)
+			c.writes.limit = budget.NewLimit("writes", 0)
+			c.locks.limit = budget.NewLimit("txn_locks", 0)
 			c.config.Memory = budget.New(1)
 			c.config.Memory.TryAcquire(1, 0)
 			c.diskWork = c.config.Memory
@@ -156,7 +156,8 @@ func TestForwardedWaitersCountForTheirUser(t *testing.T) {
 			wg.Go(func() { assert.NoError(t, put("greedy")) })
 		}
 		synctest.Wait()
-		errorOf(t, put("greedy"), api.CodeOverloaded)
+		refusal := errorOf(t, put("greedy"), api.CodeOverloaded)
+		assert.Contains(t, refusal.Detail, "this user's share of the limit of 192 waiting_requests is used up on its leader")
 		wg.Go(func() { assert.NoError(t, put("modest")) })
 		synctest.Wait()
 		k.release(k.holder)

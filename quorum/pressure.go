@@ -7,8 +7,8 @@ import "github.com/rondodb/rondo/ring"
 // Background work slows down as the pressure grows. Reads, writes, and replica writes for other
 // coordinators are measured separately, and the slowest counts. It is cheap to call.
 func (c *Coordinator) LatencyPressure() float64 {
-	reads, hasReads := c.reads.latency.Pressure(c.reads.inFlight.Load() > 0)
-	writes, hasWrites := c.writes.latency.Pressure(c.writes.inFlight.Load() > 0)
+	reads, hasReads := c.reads.latency.Pressure(c.reads.limit.InUse() > 0)
+	writes, hasWrites := c.writes.latency.Pressure(c.writes.limit.InUse() > 0)
 	replicaWrites, hasReplicaWrites := c.replicaWrites.Pressure(false)
 	if !hasReads && !hasWrites && !hasReplicaWrites {
 		return 0

@@ -447,7 +447,7 @@ func TestOneUserCannotTakeAllListings(t *testing.T) {
 			return err
 		}
 
-		limit := coordinator.lists.limit
+		limit := coordinator.lists.limit.Size()
 		done := make(chan error, limit)
 		for range limit {
 			go func() { done <- list("greedy") }()
@@ -467,7 +467,8 @@ func TestOverload(t *testing.T) {
 		c := newCluster(t, 3)
 		key := ring.NewKey("b", "k")
 		node := c.owners(key)[0]
-		node.coordinator.writes.limit, node.coordinator.reads.limit = 2, 2
+		node.coordinator.writes.limit = budget.NewLimit("writes", 2)
+		node.coordinator.reads.limit = budget.NewLimit("reads", 2)
 		c.setFates(func(_, _ ring.NodeID,
 			_ string,
 		) fate {

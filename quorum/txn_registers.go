@@ -79,7 +79,7 @@ func (r TxnRegisters) SwapSlot(ctx context.Context, key ring.Key, revision uint6
 }
 
 func (r TxnRegisters) put(ctx context.Context, key ring.Key, value request.Value, options WriteOptions) (result WriteResult, e *request.Error) {
-	e = r.c.runAdmitted(ctx, r.c.laneFor(&options).limiter, func(ctx context.Context) (e *request.Error) {
+	e = r.c.runAdmitted(ctx, r.c.laneFor(&options).kind, func(ctx context.Context) (e *request.Error) {
 		result, e = r.c.put(ctx, key, value, options)
 		return e
 	})
@@ -149,7 +149,7 @@ const maxFinishMemory = 64 << 20
 // other requests, which may all be waiting for them.
 type lane struct {
 	op       peer.Op // selects the workers on the node to which the write is forwarded
-	limiter  *limiter
+	kind     *operationKind
 	memory   *budget.Budget
 	diskWork *budget.Budget
 }

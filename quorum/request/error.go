@@ -88,13 +88,22 @@ func Reject(code api.Code, format string, args ...any) *Error {
 }
 
 // OverloadedError returns the error for an operation that was rejected because this node has
-// reached a limit. excess completes the sentence "this node has ...".
+// reached a limit that is not a budget.Limit. excess completes the sentence "this node has ...".
 func OverloadedError(excess string) *Error {
+	return overloaded("this node has " + excess + " already")
+}
+
+// LimitError returns the error for an operation that a budget.Limit of this node has refused.
+func LimitError(refusal error) *Error {
+	return overloaded(refusal.Error() + " on this node")
+}
+
+func overloaded(cause string) *Error {
 	return &Error{
 		Code:       api.CodeOverloaded,
 		Outcome:    api.NotApplied,
 		RetryAfter: time.Second,
-		Detail:     "this node has " + excess + " already: send fewer concurrent requests, or use another node",
+		Detail:     cause + ": send fewer concurrent requests, or use another node",
 	}
 }
 

@@ -69,7 +69,7 @@ type Config struct {
 type Manager struct {
 	config        Config
 	registers     Registers
-	keysInFlight  *budget.Quota
+	keysInFlight  *budget.Limit
 	freeSlots     freeSlots
 	hangUps       hangUps
 	commitLatency commitLatency
@@ -105,7 +105,11 @@ type Stats struct {
 func New(config Config) *Manager {
 	config.MaxValue = cmp.Or(config.MaxValue, 16<<20)
 	config.Logger = cmp.Or(config.Logger, slog.New(slog.DiscardHandler))
-	m := &Manager{config: config, registers: config.Registers, keysInFlight: budget.NewQuota(maxKeysInFlight)}
+	m := &Manager{
+		config:       config,
+		registers:    config.Registers,
+		keysInFlight: budget.NewDividedLimit("txn_keys", maxKeysInFlight),
+	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
 }
@@ -125,6 +129,9 @@ func (m *Manager) Stats() Stats {
 	defer m.mu.Unlock()
 	return m.stats
 }
+
+// Limits returns the limits on concurrent transactions, for metrics.
+func (m *Manager) Limits() []*budget.Limit { return []*budget.Limit{m.keysInFlight} }
 
 func (m *Manager) updateStats(update func(*Stats)) {
 	m.mu.Lock()
@@ -158,8 +165,8 @@ func (m *Manager) admit(ctx context.Context, req Request) (*transaction, *reques
 		return nil, e
 	}
 	t.user = request.UserOf(ctx)
-	if !m.keysInFlight.TryAcquire(t.user, len(t.keys)) {
-		return nil, request.OverloadedError("too many keys of transactions in flight")
+	if err := m.keysInFlight.TryAcquire(t.user, len(t.keys)); err != nil {
+		return nil, request.LimitError(err)
 	}
 	t.references.Store(1)
 	t.waitUntil = m.waitLimit(ctx, req.StartBy)
