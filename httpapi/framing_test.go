@@ -13,7 +13,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/quota"
 )
 
 // openWatch starts a watch request that ends after ten seconds at the latest.
@@ -56,8 +55,8 @@ func TestWatchSendsJSONWithLineBreaksInOneLine(t *testing.T) {
 
 func TestEventStreamSurvivesTemporaryErrors(t *testing.T) {
 	url, s := serve(t, newReplica(t), nil)
-	for range s.config.MaxConnections { // further watchers get 503
-		require.NoError(t, s.quotas.Acquire(nil, quota.Watchers, s.config.MaxConnections))
+	for _, limit := range s.kv.Limits() { // further watchers get 503
+		require.NoError(t, limit.TryAcquire("", limit.Size()))
 	}
 	const path = "/v1/watch/b"
 	req, _ := http.NewRequest(http.MethodGet, url+path, nil)

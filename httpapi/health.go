@@ -7,7 +7,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/httpapi/quota"
+	"github.com/rondodb/rondo/internal/budget"
 )
 
 // serveLiveness serves /livez, which succeeds as long as the process runs.
@@ -75,15 +75,20 @@ func (s *Server) stats() metrics.ServerStats {
 	watches := s.config.Watchers.Stats()
 	return metrics.ServerStats{
 		Version:        s.config.Version,
-		InFlight:       s.quotas.InUse(quota.Requests),
+		InFlight:       s.env.Requests.InUse(),
 		Connections:    s.port.OpenConnections(),
 		PipelinedCalls: s.PipelinedRequests(),
 		BodyBytes:      s.config.Memory.Used(),
 		AuditDropped:   s.auditLog.dropped(),
-		Watchers:       s.quotas.InUse(quota.Watchers),
+		Watchers:       s.kv.WatcherCount(),
 		WatchedBuckets: watches.Buckets,
 		WatchResets:    watches.Resets,
 	}
+}
+
+// Limits returns the limits on concurrent requests, for metrics.
+func (s *Server) Limits() []*budget.Limit {
+	return append(s.kv.Limits(), s.env.Requests, s.pipelinedCalls)
 }
 
 // PipelinedRequests returns how many requests have arrived on pipelines.
@@ -93,7 +98,7 @@ func (s *Server) PipelinedRequests() uint64 { return s.pipelines.Served() }
 // called every second.
 func (s *Server) RequestTotals() metrics.RequestTotals {
 	load := s.config.Metrics.RequestTotals()
-	load.InFlight = s.quotas.InUse(quota.Requests)
+	load.InFlight = int64(s.env.Requests.InUse())
 	load.Connections = int64(s.port.OpenConnections())
 	return load
 }

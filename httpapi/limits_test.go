@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/httpapi/port"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/quorum"
@@ -57,7 +56,7 @@ func TestOverload(t *testing.T) {
 	}
 	close(leave)
 	group.Wait()
-	assert.Zero(t, s.quotas.InUse(quota.Requests), "requests still in flight")
+	assert.Zero(t, s.env.Requests.InUse(), "requests still in flight")
 }
 
 // Clients that declare a body and never send it take neither request slots nor memory.

@@ -8,7 +8,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/pipeline"
 )
 
@@ -41,7 +40,7 @@ func (s *Server) servePipeline(c *call.Call, _ struct{}) error {
 		return call.NotReadyError(s.config.Node)
 	}
 
-	handler := &pipelineHandler{server: s, conn: conn, account: c.QuotaAccount()}
+	handler := &pipelineHandler{server: s, conn: conn, user: c.QuotaAccount().User()}
 	err := s.pipelines.Upgrade(conn.ctx, c.Response.Writer(), c.Request, conn.Conn, handler)
 	if errors.Is(err, pipeline.ErrGoingAway) {
 		return problem.Reject(api.CodeNotReady, "%v", call.ErrShuttingDown)
@@ -61,9 +60,9 @@ func parsePipelineQuery(c *call.Call) struct{} {
 
 // pipelineHandler implements pipeline.Handler for one connection.
 type pipelineHandler struct {
-	server  *Server
-	conn    *connection
-	account *quota.Account // of the user when the pipeline started; nil if there was no quota
+	server *Server
+	conn   *connection
+	user   string // "" if the user had no quota when the pipeline started
 }
 
 // Admit accepts requests for one key, and transactions. Other responses may be streams, or depend on
@@ -79,8 +78,7 @@ func (h *pipelineHandler) Admit(r *http.Request) bool {
 	if h.conn.mayBeAborted.Load() { // the call could be lost together with a revoked one
 		return false
 	}
-	limit := pipelinedCallsPerRequest * h.server.config.MaxRequests
-	if h.server.quotas.Acquire(h.account, quota.PipelinedCalls, limit) != nil {
+	if h.server.pipelinedCalls.TryAcquire(h.user, 1) != nil {
 		return false
 	}
 	h.conn.AddPipelinedCalls(1)
@@ -91,7 +89,7 @@ func (h *pipelineHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.
 
 func (h *pipelineHandler) Release() {
 	h.conn.AddPipelinedCalls(-1)
-	h.server.quotas.Release(h.account, quota.PipelinedCalls)
+	h.server.pipelinedCalls.Release(h.user, 1)
 }
 
 func (h *pipelineHandler) Closed() { h.server.connections.remove(h.conn.Conn) }

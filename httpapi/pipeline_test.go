@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cluster/auth"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/pipeline"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/quorum"
@@ -163,7 +162,7 @@ func TestPipelinedCallsShareTheLimits(t *testing.T) {
 			startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k?wait=1s", Header: http.Header{"If-None-Match": {`"none"`}}})
 		}
 		synctest.Wait()
-		assert.LessOrEqual(t, s.quotas.InUse(quota.PipelinedCalls), int64(pipelinedCallsPerRequest*limit/2), "one user's pipelined calls")
+		assert.LessOrEqual(t, s.pipelinedCalls.InUse(), pipelinedCallsPerRequest*limit/2, "one user's pipelined calls")
 		other := openPipeline(t, p.Dial(), bob)
 		deletion := callOn(other, "DELETE", "/v1/kv/b/k")
 		assert.Equal(t, http.StatusOK, deletion.Status, "another user: %v", deletion.Err)

@@ -67,12 +67,13 @@ type Server struct {
 	ownMemory  budget.Account // for local requests with a guaranteed share
 
 	// Connections and requests.
-	port        *port.Port
-	http        *http.Server
-	pipelines   *pipeline.Server
-	relayed     *relay.Target // nil without Config.RPC
-	connections connectionSet
-	callPool    sync.Pool // of *serverCall
+	port           *port.Port
+	http           *http.Server
+	pipelines      *pipeline.Server
+	pipelinedCalls *budget.Limit // until their responses are written
+	relayed        *relay.Target // nil without Config.RPC
+	connections    connectionSet
+	callPool       sync.Pool // of *serverCall
 
 	// Logs.
 	auditLog    *auditLog
@@ -123,6 +124,7 @@ func New(config Config) (*Server, error) {
 		WriteTimeout:   writeTimeout,
 		ThroughProxies: config.Pipelines == PipelinesProxied,
 	})
+	s.pipelinedCalls = budget.NewDividedLimit("pipelined_requests", pipelinedCallsPerRequest*config.MaxRequests)
 	// Pipelines end only once the listener is closed. The calls that they turn away then cannot
 	// connect, and so are certainly not applied.
 	s.http.RegisterOnShutdown(s.pipelines.GoAway)
@@ -139,13 +141,12 @@ func New(config Config) (*Server, error) {
 func (s *Server) initHandlers(stopping context.Context) {
 	config := &s.config
 	s.env = call.Env{
-		Node:        config.Node,
-		Logger:      config.Logger,
-		Memory:      config.Memory,
-		Quotas:      &s.quotas,
-		MaxRequests: config.MaxRequests,
-		Stopping:    stopping,
-		Proxies:     config.TrustedProxies,
+		Node:     config.Node,
+		Logger:   config.Logger,
+		Memory:   config.Memory,
+		Requests: budget.NewDividedLimit("requests", config.MaxRequests),
+		Stopping: stopping,
+		Proxies:  config.TrustedProxies,
 	}
 	s.kv = kv.New(kv.Config{
 		Coordinator:   config.Coordinator,

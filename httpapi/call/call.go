@@ -1,7 +1,6 @@
 package call
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"log/slog"
@@ -24,23 +23,18 @@ import (
 // maxRequestID is the longest X-Request-Id header, in bytes, that is accepted from a client.
 const maxRequestID = 128
 
-// anonymousName stands for all anonymous clients in the coordinator's limits, where "" is exempt. No
-// user can have this name.
-const anonymousName = "(anonymous)"
-
 // maxPooledBuffer is the capacity in bytes up to which a buffer is kept for the next request.
 const maxPooledBuffer = 64 << 10
 
 // Env is what all calls of one server share. Only Drain changes once the server runs.
 type Env struct {
-	Node        Node
-	Logger      *slog.Logger
-	Memory      *budget.Budget  // for request and response bodies
-	Quotas      *quota.Tracker  // counts concurrent requests by user
-	MaxRequests int             // limit of client requests in flight
-	Stopping    context.Context // canceled when the server begins to shut down
-	Proxies     TrustedProxies  // whose X-Forwarded-For header names the client
-	Drain       DrainState
+	Node     Node
+	Logger   *slog.Logger
+	Memory   *budget.Budget  // for request and response bodies
+	Requests *budget.Limit   // client requests in flight
+	Stopping context.Context // canceled when the server begins to shut down
+	Proxies  TrustedProxies  // whose X-Forwarded-For header names the client
+	Drain    DrainState
 }
 
 // Hooks are the parts of a request's processing that the server implements.
@@ -75,7 +69,7 @@ type Call struct {
 
 	// Op is the name of the operation in metrics and logs.
 	Op string
-	// CountsAsInFlight is set if the request counts against Env.MaxRequests.
+	// CountsAsInFlight is set if the request counts against Env.Requests.
 	CountsAsInFlight bool
 	// NeedsConsensus is set if the members may have to agree on a change before the response.
 	NeedsConsensus bool
@@ -121,7 +115,7 @@ type Call struct {
 
 	env        *Env
 	account    *quota.Account // nil if the user has no quota
-	inFlight   bool           // the call holds a quota.Requests slot
+	inFlight   bool           // the call counts against Env.Requests
 	bodyUnread bool           // the request has a body that was not read to its end
 	requestID  string         // "" until one is needed
 
@@ -221,8 +215,8 @@ func (c *Call) EnterInFlight() error {
 	if !c.CountsAsInFlight {
 		return nil
 	}
-	if err := c.env.Quotas.Acquire(c.account, quota.Requests, c.env.MaxRequests); err != nil {
-		return err
+	if err := c.env.Requests.TryAcquire(c.account.User(), 1); err != nil {
+		return request.LimitError(err)
 	}
 	c.inFlight = true
 	return nil
@@ -232,7 +226,7 @@ func (c *Call) EnterInFlight() error {
 func (c *Call) LeaveInFlight() {
 	if c.inFlight {
 		c.inFlight = false
-		c.env.Quotas.Release(c.account, quota.Requests)
+		c.env.Requests.Release(c.account.User(), 1)
 	}
 }
 
@@ -292,10 +286,7 @@ func (c *Call) Context() (context.Context, context.CancelFunc) {
 	if !c.Deadline.IsZero() && c.Deadline.Before(end) {
 		end = c.Deadline
 	}
-	parent := c.Request.Context()
-	if c.account != nil && c.User != nil {
-		parent = request.WithUser(parent, cmp.Or(c.User.Name, anonymousName))
-	}
+	parent := request.WithUser(c.Request.Context(), c.account.User())
 	ctx, cancel := deadline.NewContext(parent, end)
 
 	if c.IsWrite() && c.Conn != nil && c.Conn.IsDisconnected() {

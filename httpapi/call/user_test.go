@@ -12,7 +12,7 @@ import (
 )
 
 func TestContextNamesAUserWithAQuota(t *testing.T) {
-	for want, account := range map[string]*quota.Account{"alice": {}, "": nil} {
+	for want, account := range map[string]*quota.Account{"alice": new(quota.Tracker).Account("alice"), "": nil} {
 		c := &Call{env: &Env{}, Request: &http.Request{}}
 		c.SetUser(&auth.User{Name: "alice"}, account)
 		ctx, cancel := c.Context()

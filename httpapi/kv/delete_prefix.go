@@ -7,7 +7,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -46,10 +45,11 @@ func (h *Handlers) DeletePrefix(c *call.Call, query DeletePrefixQuery) error {
 	if err := h.prepareDeletePrefix(c, query); err != nil {
 		return err
 	}
-	if err := h.config.Quotas.Acquire(c.QuotaAccount(), quota.PrefixDeletes, maxPrefixDeletes); err != nil {
-		return err
+	user := c.QuotaAccount().User()
+	if err := h.prefixDeletes.TryAcquire(user, 1); err != nil {
+		return request.LimitError(err)
 	}
-	defer h.config.Quotas.Release(c.QuotaAccount(), quota.PrefixDeletes)
+	defer h.prefixDeletes.Release(user, 1)
 	ctx, cancel := c.StreamContext()
 	defer cancel()
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -71,7 +70,7 @@ func (nodeWithoutRing) ReadOnlyReason() string { return "" }
 
 func TestDeletePageDoesNotStartAfterTheDeadline(t *testing.T) {
 	coordinator := flakyCoordinator{deletes: map[string]int{}}
-	handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}, Quotas: new(quota.Tracker)})
+	handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}})
 	var c call.Call
 	env := &call.Env{Memory: budget.New(1 << 20), Stopping: t.Context()}
 	c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?prefix=a&deadline=2020-01-31T00:00:00Z", nil))
@@ -90,7 +89,7 @@ func TestDeletePageDoesNotStartAfterTheDeadline(t *testing.T) {
 func TestDeletePageRetriesOnlyFailedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		coordinator := flakyCoordinator{deletes: map[string]int{}}
-		handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}, Quotas: new(quota.Tracker)})
+		handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}})
 		var c call.Call
 		env := &call.Env{Memory: budget.New(1 << 20), Logger: slog.New(slog.DiscardHandler)}
 		c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?all=true", nil))

@@ -11,7 +11,6 @@ import (
 	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -44,10 +43,11 @@ func (h *Handlers) Export(c *call.Call, query ExportQuery) error {
 	if err := h.prepareExport(c, query); err != nil {
 		return err
 	}
-	if err := h.config.Quotas.Acquire(c.QuotaAccount(), quota.Transfers, maxTransfers); err != nil {
-		return err
+	user := c.QuotaAccount().User()
+	if err := h.transfers.TryAcquire(user, 1); err != nil {
+		return request.LimitError(err)
 	}
-	defer h.config.Quotas.Release(c.QuotaAccount(), quota.Transfers)
+	defer h.transfers.Release(user, 1)
 	ctx, engine, cancel := h.beginTransfer(c, h.exportMemory)
 	defer cancel()
 	out := c.NewLineStream(ctx)

@@ -100,6 +100,10 @@ type Handlers struct {
 	watchReads  chan struct{}                 // semaphore for the reads of watchers
 	exportReads *semaphore.Weighted
 
+	watchers      *budget.Limit // watch streams and long polls
+	prefixDeletes *budget.Limit
+	transfers     *budget.Limit // exports and imports
+
 	// These are separate, or an export that is piped into an import could hold what the import waits for.
 	exportMemory *budget.Pool
 	importMemory *budget.Pool
@@ -108,10 +112,21 @@ type Handlers struct {
 // New returns the handlers.
 func New(config Config) *Handlers {
 	return &Handlers{
-		config:       config,
-		watchReads:   make(chan struct{}, maxWatchReads),
-		exportReads:  semaphore.NewWeighted(maxExportReads),
-		exportMemory: budget.NewPool(exportMemory),
-		importMemory: budget.NewPool(importMemory),
+		config:        config,
+		watchReads:    make(chan struct{}, maxWatchReads),
+		exportReads:   semaphore.NewWeighted(maxExportReads),
+		watchers:      budget.NewDividedLimit("watchers", config.MaxWatchers),
+		prefixDeletes: budget.NewDividedLimit("prefix_deletes", maxPrefixDeletes),
+		transfers:     budget.NewDividedLimit("exports_and_imports", maxTransfers),
+		exportMemory:  budget.NewPool(exportMemory),
+		importMemory:  budget.NewPool(importMemory),
 	}
 }
+
+// Limits returns the limits on concurrent requests, for metrics.
+func (h *Handlers) Limits() []*budget.Limit {
+	return []*budget.Limit{h.watchers, h.prefixDeletes, h.transfers}
+}
+
+// WatcherCount returns the number of open watch streams and long polls.
+func (h *Handlers) WatcherCount() int { return h.watchers.InUse() }

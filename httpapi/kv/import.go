@@ -10,8 +10,8 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/humanize"
+	"github.com/rondodb/rondo/quorum/request"
 )
 
 const (
@@ -54,10 +54,11 @@ func (h *Handlers) Import(c *call.Call, query ImportQuery) error {
 	if err := h.openBucket(c, query.levels); err != nil {
 		return err
 	}
-	if err := h.config.Quotas.Acquire(c.QuotaAccount(), quota.Transfers, maxTransfers); err != nil {
-		return err
+	user := c.QuotaAccount().User()
+	if err := h.transfers.TryAcquire(user, 1); err != nil {
+		return request.LimitError(err)
 	}
-	defer h.config.Quotas.Release(c.QuotaAccount(), quota.Transfers)
+	defer h.transfers.Release(user, 1)
 
 	result, err := h.importBody(c, query)
 	if err != nil {

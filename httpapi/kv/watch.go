@@ -12,7 +12,6 @@ import (
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -158,12 +157,12 @@ func (h *Handlers) readForWatcher(ctx context.Context, c *call.Call, key string,
 // admitWatcher counts the call as a watcher instead of as a request in flight, because it is idle
 // most of the time. After a success, releaseWatcher must follow.
 func (h *Handlers) admitWatcher(c *call.Call, scope watch.OwnerScope) error {
-	quotas := h.config.Quotas
-	if err := quotas.Acquire(c.QuotaAccount(), quota.Watchers, h.config.MaxWatchers); err != nil {
-		return err
+	account := c.QuotaAccount()
+	if err := h.watchers.TryAcquire(account.User(), 1); err != nil {
+		return request.LimitError(err)
 	}
-	if err := quotas.AcquireBucketWatch(c.QuotaAccount(), c.Bucket, scope); err != nil {
-		quotas.Release(c.QuotaAccount(), quota.Watchers)
+	if err := h.config.Quotas.AcquireBucketWatch(account, c.Bucket, scope); err != nil {
+		h.watchers.Release(account.User(), 1)
 		return err
 	}
 	c.Op = "watch" // so that a long poll does not count as a slow get
@@ -174,7 +173,7 @@ func (h *Handlers) admitWatcher(c *call.Call, scope watch.OwnerScope) error {
 
 func (h *Handlers) releaseWatcher(c *call.Call, scope watch.OwnerScope) {
 	h.config.Quotas.ReleaseBucketWatch(c.QuotaAccount(), c.Bucket, scope)
-	h.config.Quotas.Release(c.QuotaAccount(), quota.Watchers)
+	h.watchers.Release(c.QuotaAccount().User(), 1)
 }
 
 // subscribeError converts an error of watch.Hub to an error of the API.

@@ -15,12 +15,12 @@ type SampleFunc = func(name string, value any, labels ...string)
 // ServerStats is the state of the HTTP server at the time of a scrape.
 type ServerStats struct {
 	Version        string // of the build
-	InFlight       int64  // client requests
+	InFlight       int    // client requests
 	Connections    int
 	PipelinedCalls uint64
 	BodyBytes      int64 // charged to the memory budget
 	AuditDropped   uint64
-	Watchers       int64
+	Watchers       int
 	WatchedBuckets int
 	WatchResets    uint64
 }

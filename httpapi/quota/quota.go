@@ -1,49 +1,24 @@
-// Package quota divides a node's concurrency limits among its users, so that one user cannot starve
-// the others.
+// Package quota keeps an account for each user who must leave room for others, so that one user cannot
+// starve them.
 //
-// There is one rule: a user may hold at most as much as remains free. The first user thus gets half
-// of a limit, and the second one half of the rest. These are the dynamic thresholds of Choudhury and
-// Hahne, "Dynamic queue length thresholds for shared-memory packet switches" (1998).
+// An account names its user in the node's counted limits (budget.Limit), and holds what those cannot
+// count: the user's memory, watched buckets and queries of all nodes.
 package quota
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
-// Resource is a kind of request whose concurrency is limited.
-type Resource int
-
-// The limited resources.
-const (
-	Requests       Resource = iota // client requests in flight
-	PrefixDeletes                  // requests that delete all keys with a prefix
-	Watchers                       // watch streams and long polls
-	PipelinedCalls                 // calls on pipelines, until their responses are written
-	Transfers                      // exports and imports
-	resourceCount
-)
-
-// String returns the name of the resource in error messages.
-func (r Resource) String() string {
-	switch r {
-	case PrefixDeletes:
-		return "concurrent deletes by prefix"
-	case Transfers:
-		return "concurrent exports and imports"
-	case Watchers:
-		return "watchers"
-	case PipelinedCalls:
-		return "pipelined calls"
-	}
-	return "requests in flight"
-}
+// anonymousName stands for all anonymous clients in a budget.Limit, where "" is exempt. No user can have
+// this name.
+const anonymousName = "(anonymous)"
 
 // watchedBucket is the unit that watch.MaxBuckets limits.
 type watchedBucket struct {
@@ -51,21 +26,26 @@ type watchedBucket struct {
 	scope watch.OwnerScope
 }
 
-// usage counts what one user, or all users together, currently hold.
-type usage struct {
-	slots            [resourceCount]atomic.Int64
-	watchersByBucket map[watchedBucket]int // guarded by Tracker.bucketsMu; has no zero entries
-}
+// bucketWatchers counts the watchers of each bucket. It has no zero entries. Tracker.bucketsMu guards it.
+type bucketWatchers map[watchedBucket]int
 
 // Account is the usage of a user who must leave room for others. Wherever an *Account is passed, nil
 // stands for a user who may use the node's limits in full.
 type Account struct {
-	usage
-
 	// Memory is the user's part of the node's memory budget.
 	Memory budget.Account
 
+	user           string
+	watchers       bucketWatchers
 	clusterQueries chan struct{} // a semaphore
+}
+
+// User returns the name under which a budget.Limit counts the account's requests: "" if a is nil.
+func (a *Account) User() string {
+	if a == nil {
+		return ""
+	}
+	return a.user
 }
 
 // MaxClusterQueries is how many requests of one user may be asking all nodes at the same time.
@@ -93,19 +73,23 @@ func (a *Account) EndClusterQuery() {
 	}
 }
 
-// Tracker counts the usage of all users of one node. The zero value is ready, and it is safe for
+// Tracker holds the accounts of all users of one node. The zero value is ready, and it is safe for
 // concurrent use.
 type Tracker struct {
-	total     usage
-	accounts  sync.Map   // user name -> *Account
-	bucketsMu sync.Mutex // guards watchersByBucket, in total and in all accounts
+	accounts sync.Map // user name -> *Account
+
+	bucketsMu sync.Mutex     // guards watchers, here and in all accounts
+	watchers  bucketWatchers // of all users together
 }
 
 // Account returns the account of a user, and creates it if necessary.
 func (t *Tracker) Account(user string) *Account {
 	account, found := t.accounts.Load(user)
 	if !found {
-		account, _ = t.accounts.LoadOrStore(user, &Account{clusterQueries: make(chan struct{}, MaxClusterQueries)})
+		account, _ = t.accounts.LoadOrStore(user, &Account{
+			user:           cmp.Or(user, anonymousName),
+			clusterQueries: make(chan struct{}, MaxClusterQueries),
+		})
 	}
 	return account.(*Account)
 }
@@ -119,39 +103,6 @@ func (t *Tracker) RetainAccounts(keep func(user string) bool) {
 	}
 }
 
-// InUse returns how many slots of a resource all users hold together.
-func (t *Tracker) InUse(resource Resource) int64 {
-	return t.total.slots[resource].Load()
-}
-
-// Acquire takes one of the limit slots of a resource, or returns an "overloaded" error. It never
-// blocks. After a success, the caller must call Release.
-func (t *Tracker) Acquire(account *Account, resource Resource, limit int) error {
-	total := t.total.slots[resource].Add(1)
-	var own int64
-	if account != nil {
-		own = account.slots[resource].Add(1)
-	}
-
-	if total > int64(limit) {
-		t.Release(account, resource)
-		return request.OverloadedError(fmt.Sprintf("%d %s", limit, resource))
-	}
-	if !isWithinFairShare(own, total, int64(limit)) {
-		t.Release(account, resource)
-		return request.OverloadedError(fmt.Sprintf("%d %s for this user", own-1, resource))
-	}
-	return nil
-}
-
-// Release returns a slot that Acquire has taken.
-func (t *Tracker) Release(account *Account, resource Resource) {
-	t.total.slots[resource].Add(-1)
-	if account != nil {
-		account.slots[resource].Add(-1)
-	}
-}
-
 // AcquireBucketWatch counts one more watcher of a bucket, or returns an "overloaded" error if the user
 // already has a fair share of the watched buckets. watch.Hub enforces the limit for all users
 // together, and also counts a bucket once for each scope. After a success, the caller must call
@@ -162,15 +113,15 @@ func (t *Tracker) AcquireBucketWatch(account *Account, name string, scope watch.
 	defer t.bucketsMu.Unlock()
 
 	if account != nil {
-		own := int64(len(account.watchersByBucket))
-		total := int64(len(t.total.watchersByBucket))
-		isNew := t.total.watchersByBucket[bucket] == 0
-		if isNew && !isWithinFairShare(own+1, total+1, watch.MaxBuckets) {
+		own := len(account.watchers)
+		free := watch.MaxBuckets - len(t.watchers)
+		isNew := t.watchers[bucket] == 0
+		if isNew && !budget.IsFairShare(own, 1, free) {
 			return request.OverloadedError(fmt.Sprintf("%d watched buckets for this user", own))
 		}
-		account.addWatchers(bucket, 1)
+		account.watchers.add(bucket, 1)
 	}
-	t.total.addWatchers(bucket, 1)
+	t.watchers.add(bucket, 1)
 	return nil
 }
 
@@ -181,23 +132,17 @@ func (t *Tracker) ReleaseBucketWatch(account *Account, name string, scope watch.
 	defer t.bucketsMu.Unlock()
 
 	if account != nil {
-		account.addWatchers(bucket, -1)
+		account.watchers.add(bucket, -1)
 	}
-	t.total.addWatchers(bucket, -1)
+	t.watchers.add(bucket, -1)
 }
 
-func (u *usage) addWatchers(bucket watchedBucket, delta int) {
-	if u.watchersByBucket == nil {
-		u.watchersByBucket = map[watchedBucket]int{}
+func (w *bucketWatchers) add(bucket watchedBucket, delta int) {
+	if *w == nil {
+		*w = bucketWatchers{}
 	}
-	u.watchersByBucket[bucket] += delta
-	if u.watchersByBucket[bucket] == 0 {
-		delete(u.watchersByBucket, bucket)
+	(*w)[bucket] += delta
+	if (*w)[bucket] == 0 {
+		delete(*w, bucket)
 	}
-}
-
-// isWithinFairShare reports whether a user may hold own slots while total of limit slots are in use. A
-// user's first slot is always allowed.
-func isWithinFairShare(own, total, limit int64) bool {
-	return own == 1 || own <= limit-total
 }
