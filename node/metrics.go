@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/quorum/txn"
@@ -66,7 +67,18 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 	tombstoneMetrics.Send(send, status.Tombstones)
 }
 
+// limits returns all counted limits of the node, which docs/operations/limits.md must list.
+func (in *instance) limits() []*budget.Limit {
+	return slices.Concat(in.api.Limits(), in.coordinator.Limits(), in.transactions.Limits())
+}
+
 var instanceMetrics = metrics.Table[*instance]{
+	metrics.Series(metrics.Requests.Counter("rondo_limit_rejections_total", "Operations that a limit on concurrency has refused, by limit. Refusals for lack of memory are not counted."),
+		func(in *instance, emit metrics.Emit) {
+			for _, limit := range in.limits() {
+				emit(limit.Rejections(), "limit", limit.Name())
+			}
+		}),
 	metrics.Series(metrics.Requests.Gauge("rondo_http_certificate_expiry_seconds", "Time until the TLS certificate in RONDO_HTTP_CERT expires; negative once it has. Absent without that setting."),
 		func(in *instance, emit metrics.Emit) {
 			if in.https != nil {

@@ -185,7 +185,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} is overloaded, and rejects {{ $value | humanize }} requests per second.
           description: >-
-            Check rondo_http_in_flight and rondo_http_body_bytes to see which limit is exhausted.
+            Check rondo_limit_rejections_total and rondo_http_body_bytes to see which limit is reached.
             Reduce the clients' concurrency, or add nodes.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondooverloaded
 
