@@ -23,12 +23,16 @@ func (b *builder) compile(goos, goarch, binary string) error {
 }
 
 // runGo runs the go command for a platform and returns its standard output. It overrides the
-// environment variables that could change the binary.
+// settings that could change the binary.
 func (b *builder) runGo(goos, goarch string, args ...string) ([]byte, error) {
+	environment, err := goEnvironment()
+	if err != nil {
+		return nil, err
+	}
 	cmd := exec.Command("go", args...)
 	cmd.Dir = b.sourceDir
 	cmd.Env = append(
-		os.Environ(), "GOOS="+goos, "GOARCH="+goarch, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off",
+		environment, "GOOS="+goos, "GOARCH="+goarch, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off",
 		"GOEXPERIMENT=", "GOAMD64=v1", "GOARM64=v8.0", "GOFIPS140=off",
 	)
 	var stderr bytes.Buffer
@@ -39,6 +43,24 @@ func (b *builder) runGo(goos, goarch string, args ...string) ([]byte, error) {
 		return nil, fmt.Errorf("go %s: %w\n%s", args[0], err, stderr.Bytes())
 	}
 	return output, nil
+}
+
+// goEnvironment returns the environment, with the settings of "go env -w" moved into it from their
+// file. An empty variable would not override that file, but the build needs its proxy and caches.
+func goEnvironment() ([]string, error) {
+	output, err := exec.Command("go", "env", "-changed", "-json").Output()
+	if err != nil {
+		return nil, fmt.Errorf("go env: %w", err)
+	}
+	var settings map[string]string
+	if err := json.Unmarshal(output, &settings); err != nil {
+		return nil, fmt.Errorf("parse the output of go env: %w", err)
+	}
+	environment := os.Environ()
+	for name, value := range settings {
+		environment = append(environment, name+"="+value)
+	}
+	return append(environment, "GOENV=off"), nil
 }
 
 // completionScripts lists the supported shells and the file names of their completion scripts.
