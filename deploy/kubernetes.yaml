@@ -1,4 +1,4 @@
-# A three-node Rondo cluster. Set the image name below, then create the two Secrets and deploy:
+# A three-node Rondo cluster. Create the two Secrets and deploy:
 #
 #   openssl rand -hex 32 | kubectl create secret generic rondo --from-file=cluster=/dev/stdin
 #   openssl rand -hex 32 | kubectl create secret generic rondo-admin --from-file=password=/dev/stdin
@@ -124,7 +124,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
       containers:
         - name: rondo
-          image: "rondo:0.1.0"
+          image: "ghcr.io/rondodb/rondo:0.1.0"
           imagePullPolicy: IfNotPresent
           env:
             - {name: RONDO_CLUSTER, value: "rondo"}

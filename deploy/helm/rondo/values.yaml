@@ -12,7 +12,7 @@ decommissioned: []
 
 image:
   # Image name, including your registry.
-  repository: rondo
+  repository: ghcr.io/rondodb/rondo
   # Image tag. Empty means the version of the chart.
   tag: ""
   # `IfNotPresent`, `Always` or `Never`.
