@@ -11,6 +11,7 @@ import (
 
 	"helm.sh/helm/v4/pkg/chart/common"
 	"helm.sh/helm/v4/pkg/chart/common/util"
+	chart "helm.sh/helm/v4/pkg/chart/v2"
 	"helm.sh/helm/v4/pkg/chart/v2/loader"
 	"helm.sh/helm/v4/pkg/engine"
 )
@@ -26,6 +27,9 @@ type release struct {
 	name   string
 	values map[string]any
 
+	// published replaces the chart of the source tree, if it is set.
+	published *chart.Chart
+
 	// lookup replaces the template function that reads objects from Kubernetes. If it is set, the
 	// release is an upgrade.
 	lookup func(apiVersion, kind, namespace, name string) (map[string]any, error)
@@ -40,13 +44,13 @@ type rendered struct {
 
 // render validates the values, renders the templates, and checks the objects.
 func (r release) render() (*rendered, error) {
-	chart, err := loader.Load(chartDir)
+	loaded, err := r.loadChart()
 	if err != nil {
 		return nil, fmt.Errorf("load the chart: %w", err)
 	}
 	isUpgrade := r.lookup != nil
 	options := common.ReleaseOptions{Name: r.name, Namespace: namespace, IsInstall: !isUpgrade, IsUpgrade: isUpgrade}
-	values, err := util.ToRenderValues(chart, r.values, options, nil)
+	values, err := util.ToRenderValues(loaded, r.values, options, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +58,7 @@ func (r release) render() (*rendered, error) {
 	if isUpgrade {
 		renderer.CustomTemplateFuncs = template.FuncMap{"lookup": r.lookup}
 	}
-	files, err := renderer.RenderWithContext(context.Background(), chart, values)
+	files, err := renderer.RenderWithContext(context.Background(), loaded, values)
 	if err != nil {
 		return nil, err
 	}
@@ -77,6 +81,13 @@ func (r release) render() (*rendered, error) {
 		}
 	}
 	return result, result.objects.check()
+}
+
+func (r release) loadChart() (*chart.Chart, error) {
+	if r.published != nil {
+		return r.published, nil
+	}
+	return loader.Load(chartDir)
 }
 
 // readValues merges values files, like repeated -f flags of Helm.
