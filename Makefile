@@ -49,8 +49,8 @@ image: ## build the container image rondo:latest, without pulling anything
 	docker load -i bin/image.tar
 
 .PHONY: dist
-dist: ## build a release in dist/; needs tsc, python3-build, python3-wheel. TAG=v0.1.0 also checks the version
-	$(GO) run ./deploy/dist -out dist -git-tag "$${TAG:-}"
+dist: ## build a release in dist/; needs tsc, python3-build, python3-wheel. TAG=v0.1.0 checks the version, REPOSITORY=OWNER/NAME names the image
+	$(GO) run ./deploy/dist -out dist -git-tag "$${TAG:-}" $${REPOSITORY:+-repository "$$REPOSITORY"}
 
 .PHONY: docs
 docs: ## regenerate the reference pages for commands, settings and metrics, then build the site
@@ -219,7 +219,7 @@ openapi: ## a client that oapi-codegen generates from the OpenAPI document
 # With -v, the logs of the containers would bury the reason for a failure. CI does not need -v to
 # notice skipped tests, because they fail there.
 .PHONY: deploy-test
-deploy-test: ## the runbook, Compose, Kubernetes, alerts and releases; needs root, Docker, prometheus, haproxy
+deploy-test: ## the runbook, Compose, Kubernetes, alerts and releases; needs root, Docker, prometheus, haproxy, skopeo, docker-registry
 	$(TEST) -tags system $(if $(CI),,-v) -parallel 4 ./deploy/...
 
 .PHONY: browser

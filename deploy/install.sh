@@ -1,21 +1,50 @@
 #!/bin/sh
-# Installs Rondo from a release archive. The release's SHA256SUMS must be in the same directory.
+# Installs Rondo, after checking the archive against the release's SHA256SUMS.
 #
-#   sh install.sh rondo_0.1.0_linux_amd64.tar.gz
+#   sh install.sh            downloads the archive for this machine with curl, from $RELEASE_URL if set
+#   sh install.sh ARCHIVE    works offline; SHA256SUMS must be in the same directory
 #
-# The script works offline and installs the binary and its manual pages under $PREFIX (default:
-# /usr/local). When run as root on a systemd host, it also installs the service, but does not start
-# or restart it.
+# The script installs the binary and its manual pages under $PREFIX (default: /usr/local). When run
+# as root on a systemd host, it also installs the service, but does not start or restart it.
 # Packagers can set DESTDIR, which is prepended to every path.
 set -eu
+
+version=VERSION # "make dist" sets it
+release_url=${RELEASE_URL:-https://github.com/rondodb/rondo/releases/download/v$version}
 
 fail() {
 	echo "install.sh: $*" >&2
 	exit 1
 }
 
-[ $# -eq 1 ] || fail "expected one release archive, for example: sh install.sh rondo_0.1.0_linux_amd64.tar.gz"
-archive=$1
+# download saves the archive for this machine and the checksums in $work, and sets $archive.
+download() {
+	case $(uname -s) in
+	Linux) platform=linux ;;
+	Darwin) platform=darwin ;;
+	*) fail "there is no archive for $(uname -s)" ;;
+	esac
+	case $(uname -m) in
+	x86_64 | amd64) platform=${platform}_amd64 ;;
+	aarch64 | arm64) platform=${platform}_arm64 ;;
+	*) fail "there is no archive for $(uname -m)" ;;
+	esac
+	name=rondo_${version}_$platform.tar.gz
+	for file in SHA256SUMS "$name"; do
+		curl -fsSL --retry 3 -o "$work/$file" "$release_url/$file" || fail "cannot download $release_url/$file"
+	done
+	archive=$work/$name
+}
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+trap 'exit 1' HUP INT TERM
+
+case $# in
+0) download ;;
+1) archive=$1 ;;
+*) fail "expected at most one release archive, for example: sh install.sh rondo_${version}_linux_amd64.tar.gz" ;;
+esac
 prefix=${PREFIX:-/usr/local}
 dest=${DESTDIR:-}
 [ -f "$archive" ] || fail "file not found: $archive"
@@ -49,9 +78,6 @@ else
 fi
 [ "${got%% *}" = "$want" ] || fail "$archive is damaged or was modified: its checksum does not match $sums"
 
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
-trap 'exit 1' HUP INT TERM
 tar -xzf "$archive" -C "$work"
 unpacked=$work/$(basename "$archive" .tar.gz)
 

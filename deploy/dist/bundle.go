@@ -10,12 +10,9 @@ import (
 	"strings"
 )
 
-// repositoryURL is where the documentation of a release finds the files that it does not contain.
-const repositoryURL = "https://github.com/rondodb/rondo"
-
 // writeBundle writes the archive with the documentation and the deployment files.
 func (b *builder) writeBundle() error {
-	files, err := bundleFiles(os.DirFS(b.sourceDir), b.version)
+	files, err := bundleFiles(os.DirFS(b.sourceDir), b.version, b.destination)
 	if err != nil {
 		return err
 	}
@@ -29,7 +26,7 @@ func (b *builder) writeBundle() error {
 
 // bundleFiles returns the files of the bundle. They have the same paths as in the source tree, so
 // that the commands in the documentation work in both.
-func bundleFiles(source fs.FS, version string) ([]archiveEntry, error) {
+func bundleFiles(source fs.FS, version string, to destination) ([]archiveEntry, error) {
 	var files []archiveEntry
 	for _, root := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "deploy"} {
 		found, err := readTree(source, root, belongsInBundle)
@@ -44,18 +41,22 @@ func bundleFiles(source fs.FS, version string) ([]archiveEntry, error) {
 		bundled[path.Clean(f.name)] = true
 	}
 	for i, f := range files {
+		if path.Ext(f.name) == ".png" {
+			continue
+		}
+		text := string(to.replaceUpstream(f.data))
 		switch {
 		case path.Ext(f.name) == ".md":
-			files[i].data = []byte(linkToRepository(f.name, string(f.data), bundled, version))
+			text = linkToRepository(f.name, text, bundled, version, to)
 		case f.name == composeNodeFile:
-			text, err := nodeForRelease(string(f.data), version)
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", f.name, err)
+			if !strings.Contains(text, composeLocalImage) {
+				return nil, fmt.Errorf("%s must contain %q", f.name, composeLocalImage)
 			}
-			files[i].data = []byte(text)
+			text = strings.Replace(text, composeLocalImage, "image: ${RONDO_IMAGE:-"+to.image()+":"+version+"}\n", 1)
 		case path.Dir(f.name) == "deploy/demo":
-			files[i].data = []byte(demoForRelease(string(f.data)))
+			text = demoForRelease(text)
 		}
+		files[i].data = []byte(text)
 	}
 	return files, nil
 }
@@ -104,7 +105,7 @@ var linkOrCodeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```$" + `|\]\(([^)\s:
 
 // linkToRepository returns the text of a page in which the links to files that are not bundled,
 // such as source code, point to the release's tag in the repository.
-func linkToRepository(page, text string, bundled map[string]bool, version string) string {
+func linkToRepository(page, text string, bundled map[string]bool, version string, to destination) string {
 	return linkOrCodeBlock.ReplaceAllStringFunc(text, func(match string) string {
 		parts := linkOrCodeBlock.FindStringSubmatch(match)
 		file, anchor := parts[1], parts[2]
@@ -112,7 +113,7 @@ func linkToRepository(page, text string, bundled map[string]bool, version string
 		if file == "" || bundled[target] {
 			return match
 		}
-		return fmt.Sprintf("](%s/tree/v%s/%s%s)", repositoryURL, version, target, anchor)
+		return "](" + to.sourceURL(version, target) + anchor + ")"
 	})
 }
 
@@ -128,11 +129,5 @@ func demoForRelease(text string) string {
 // composeNodeFile defines the node that all Compose files extend.
 const composeNodeFile = "deploy/compose/node.yaml"
 
-// nodeForRelease makes the release's image the default in composeNodeFile.
-func nodeForRelease(text, version string) (string, error) {
-	const image = "${RONDO_IMAGE:-rondo}"
-	if !strings.Contains(text, image) {
-		return "", fmt.Errorf("the image must be %s", image)
-	}
-	return strings.ReplaceAll(text, image, "${RONDO_IMAGE:-rondo:"+version+"}"), nil
-}
+// composeLocalImage are the lines of composeNodeFile that a release replaces with its published image.
+const composeLocalImage = "image: ${RONDO_IMAGE:-rondo}\n    pull_policy: never # the image is not on Docker Hub\n"

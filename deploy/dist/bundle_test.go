@@ -13,9 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// fork is a destination other than upstream, with a name that a registry would refuse as it is.
+var fork = destination{registry: "ghcr.io", repository: "Some-One/Database"}
+
 // The bundle has every file that its pages link to, and every deployment file that their commands use.
 func TestBundleIsSelfContained(t *testing.T) {
-	files, err := bundleFiles(os.DirFS("../.."), "1.2.3")
+	files, err := bundleFiles(os.DirFS("../.."), "1.2.3", fork)
 	require.NoError(t, err)
 	bundle := fstest.MapFS{}
 	for _, f := range files {
@@ -60,7 +63,10 @@ func TestBundleIsSelfContained(t *testing.T) {
 		assert.NotContains(t, string(text), "Dockerfile", name)
 	}
 	require.Contains(t, bundle, composeNodeFile)
-	assert.Contains(t, string(bundle[composeNodeFile].Data), "image: ${RONDO_IMAGE:-rondo:1.2.3}\n")
+	assert.Contains(t, string(bundle[composeNodeFile].Data), "image: ${RONDO_IMAGE:-ghcr.io/some-one/database:1.2.3}\n")
+	assert.NotContains(t, string(bundle[composeNodeFile].Data), "pull_policy")
+	require.Contains(t, bundle, "deploy/kubernetes.yaml")
+	assert.Contains(t, string(bundle["deploy/kubernetes.yaml"].Data), `image: "ghcr.io/some-one/database:`)
 	assert.Contains(t, bundle, "deploy/compose/defaults.env")
 	assert.Contains(t, bundle, "deploy/host/defaults.env")
 	assert.Contains(t, bundle, "deploy/demo/demo.env")
@@ -68,8 +74,8 @@ func TestBundleIsSelfContained(t *testing.T) {
 
 func TestLinksToSourceCodePointToTheTag(t *testing.T) {
 	const unchanged = "[a](api.md#keys) [b](#top) [c](https://go.dev)\n```go\nf[T](x)\n```\n"
-	got := linkToRepository("docs/README.md", unchanged+"[d](../ring/ring.go#L3)", map[string]bool{"docs/api.md": true}, "1.2.3")
-	want := unchanged + "[d](" + repositoryURL + "/tree/v1.2.3/ring/ring.go#L3)"
+	got := linkToRepository("docs/README.md", unchanged+"[d](../ring/ring.go#L3)", map[string]bool{"docs/api.md": true}, "1.2.3", fork)
+	want := unchanged + "[d](https://github.com/Some-One/Database/tree/v1.2.3/ring/ring.go#L3)"
 	assert.Equal(t, want, got)
 }
 
@@ -86,6 +92,14 @@ func TestChartMustHaveTheVersionOfTheRelease(t *testing.T) {
 	}
 }
 
+func TestRepositoryMustNameAnImage(t *testing.T) {
+	assert.NoError(t, upstream.validate())
+	assert.NoError(t, fork.validate())
+	for _, repository := range []string{"", "rondo", "one/rondo-", "https://github.com/one/rondo"} {
+		assert.Error(t, destination{registry: "ghcr.io", repository: repository}.validate(), repository)
+	}
+}
+
 func TestCheckGitTag(t *testing.T) {
 	for _, test := range []struct {
 		tag, version string
@@ -95,6 +109,8 @@ func TestCheckGitTag(t *testing.T) {
 		{"v1.2.4", "1.2.3+0123456789ab", false},
 		{"1.2.3", "1.2.3+0123456789ab", false},
 		{"v1.2.3", "1.2.3+0123456789ab.dirty", false},
+		{"v1.2.3", "1.2.3", false},
+		{"v1.2.3-rc.1", "1.2.3-rc.1+0123456789ab", true},
 	} {
 		err := checkGitTag(test.tag, test.version)
 		if test.valid {

@@ -120,7 +120,7 @@ func (b *builder) stageClient(language string, sources ...string) (string, error
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 			return "", err
 		}
-		if err := os.WriteFile(name, file.data, file.mode); err != nil {
+		if err := os.WriteFile(name, b.destination.replaceUpstream(file.data), file.mode); err != nil {
 			return "", err
 		}
 	}

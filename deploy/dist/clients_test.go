@@ -11,13 +11,13 @@ import (
 
 // An installed package has neither the documentation nor the examples beside it.
 func TestClientReadmesLinkToTheTag(t *testing.T) {
-	b := &builder{sourceDir: filepath.Join("..", ".."), tempDir: t.TempDir(), version: "1.2.3"}
+	b := &builder{sourceDir: filepath.Join("..", ".."), tempDir: t.TempDir(), version: "1.2.3", destination: fork}
 	for _, language := range []string{"python", "typescript"} {
 		dir, err := b.stageClient(language)
 		require.NoError(t, err)
 		readme, err := os.ReadFile(filepath.Join(dir, "README.md"))
 		require.NoError(t, err)
-		assert.Contains(t, string(readme), repositoryURL+"/tree/v1.2.3/docs/guides/"+language+"-client.md")
+		assert.Contains(t, string(readme), "https://github.com/Some-One/Database/tree/v1.2.3/docs/guides/"+language+"-client.md")
 		assert.NotRegexp(t, `\]\([^h]`, string(readme), "a relative link")
 	}
 }

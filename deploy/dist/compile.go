@@ -75,17 +75,18 @@ var completionScripts = []struct {
 }
 
 // loadVersionAndCompletions runs a binary that was built for this machine to set b.version,
-// b.fullVersion and b.completions.
+// b.fullVersion, b.revision and b.completions.
 func (b *builder) loadVersionAndCompletions(binary string) error {
 	output, err := runRondo(binary, "version", "-o", "json")
 	if err != nil {
 		return err
 	}
-	var build struct{ Version string }
+	var build struct{ Version, Revision string }
 	if err := json.Unmarshal(output, &build); err != nil {
 		return fmt.Errorf("parse the version: %w", err)
 	}
 	b.fullVersion = build.Version
+	b.revision = build.Revision
 	b.version, _, _ = strings.Cut(build.Version, "+") // drop the build metadata
 
 	for _, completion := range completionScripts {

@@ -79,8 +79,10 @@ func (b *builder) debianControlFiles(goarch string, installed []archiveEntry) ([
 	if err != nil {
 		return nil, err
 	}
+	template = b.destination.replaceUpstream(template)
 	installedKiB := strconv.Itoa((installedBytes + 1023) / 1024)
-	placeholders := strings.NewReplacer("VERSION", b.version, "ARCH", goarch, "SIZE", installedKiB)
+	version := strings.Replace(b.version, "-", "~", 1) // for dpkg, 1.0.0~rc.1 precedes 1.0.0
+	placeholders := strings.NewReplacer("VERSION", version, "ARCH", goarch, "SIZE", installedKiB)
 	control := []archiveEntry{
 		{"md5sums", 0o644, md5sums.Bytes()},
 		{"conffiles", 0o644, []byte("/etc/rondo/rondo.env\n")},

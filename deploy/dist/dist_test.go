@@ -9,6 +9,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -29,7 +32,17 @@ import (
 	"github.com/rondodb/rondo/node"
 )
 
-// built are two releases of the same source, in different directories and without a repository.
+// commitTime is the time of the commit that the tests release.
+const commitTime = "2026-02-03T04:05:06Z"
+
+// loopback is the destination of the tests' releases. Its registry has an address of its own, so no
+// other test can take the port while they are being built.
+var loopback = destination{
+	registry:   fmt.Sprintf("127.1.%d.%d:7059", rand.IntN(256), rand.IntN(256)),
+	repository: fork.repository,
+}
+
+// built are two releases of the same source, in different directories.
 var built struct {
 	once sync.Once
 	dirs [2]string
@@ -60,7 +73,11 @@ func releases(t *testing.T) [2]string {
 			if built.err != nil {
 				return
 			}
-			built.err = buildRelease(filepath.Join(dir, "source"), filepath.Join(dir, "dist"), targets, "v"+node.Release)
+			built.err = commitNothing(filepath.Join(dir, "source"))
+			if built.err != nil {
+				return
+			}
+			built.err = buildRelease(filepath.Join(dir, "source"), filepath.Join(dir, "dist"), targets, "v"+node.Release, loopback)
 			if built.err != nil {
 				return
 			}
@@ -110,6 +127,22 @@ func copySource(to, end string) error {
 		}
 		return os.WriteFile(filepath.Join(to, name), b, 0o644)
 	})
+}
+
+// commitNothing makes dir an unmodified Git repository. Its only commit is empty, so that it is the
+// same for copies whose comments differ.
+func commitNothing(dir string) error {
+	const script = `git init -q --template=
+		mkdir .git/info
+		echo '*' > .git/info/exclude
+		git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m test`
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir = dir
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GIT_AUTHOR_DATE=" + commitTime, "GIT_COMMITTER_DATE=" + commitTime}
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("create a Git repository: %w\n%s", err, output)
+	}
+	return nil
 }
 
 // The same source gives the same bytes, wherever it lies.
@@ -323,6 +356,23 @@ func TestInstall(t *testing.T) {
 	assert.Contains(t, out, "damaged", "a damaged archive")
 	_, err = os.Stat(filepath.Join(bad, "usr"))
 	assert.Error(t, err, "a damaged archive was installed")
+}
+
+func TestInstallDownloads(t *testing.T) {
+	dist := filepath.Join(releases(t)[0], "dist")
+	script := filepath.Join(dist, "install.sh")
+	assert.Contains(t, string(readFile(t, script)), "https://github.com/Some-One/Database/releases/download/")
+	server := httptest.NewServer(http.FileServer(http.Dir(dist)))
+	defer server.Close()
+	root := t.TempDir()
+
+	out, err := runIn(t, []string{"DESTDIR=" + root, "RELEASE_URL=" + server.URL + "/missing"}, "sh", script)
+	require.Error(t, err, out)
+	assert.Contains(t, out, "cannot download "+server.URL+"/missing/SHA256SUMS")
+
+	out, err = runIn(t, []string{"DESTDIR=" + root, "RELEASE_URL=" + server.URL}, "sh", script)
+	require.NoError(t, err, out)
+	assert.FileExists(t, filepath.Join(root, "usr/local/bin/rondo"))
 }
 
 func TestDebianPackage(t *testing.T) {

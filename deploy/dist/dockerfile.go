@@ -19,6 +19,7 @@ type imageConfig struct {
 	Volumes      map[string]struct{}
 	StopSignal   string
 	Healthcheck  healthcheck
+	Labels       map[string]string `json:",omitempty"`
 }
 
 // healthcheck is the image's equivalent of a HEALTHCHECK instruction.

@@ -9,54 +9,51 @@ import (
 // containerUID is the unprivileged user that runs the node. It must match USER in deploy/Dockerfile.
 const containerUID = 65532
 
-// writeContainerImage writes the compressed image for an architecture, tagged with the version and
-// with "latest".
-func (b *builder) writeContainerImage(goarch string, files []archiveEntry) error {
-	image, err := b.buildContainerImage(goarch, files, "rondo:latest", "rondo:"+b.version)
-	if err != nil {
-		return err
-	}
-	compressed, err := gzipBytes(image)
-	if err != nil {
-		return err
-	}
-	return b.writeArtifact(fmt.Sprintf("rondo_%s_image_%s.tar.gz", b.version, goarch), 0o644, compressed)
+// containerImage is the image for one architecture.
+type containerImage struct {
+	goarch string
+	config []byte // JSON, which both Docker and the OCI image specification define
+	layer  []byte // an uncompressed tar archive
 }
 
-// buildContainerImage builds the image that deploy/Dockerfile describes, without a container
-// engine. It returns a tar archive in the format that "docker load" reads.
-func (b *builder) buildContainerImage(goarch string, files []archiveEntry, tags ...string) ([]byte, error) {
+// buildContainerImage builds the image that deploy/Dockerfile describes, without a container engine.
+func (b *builder) buildContainerImage(goarch string, files []archiveEntry, labels map[string]string) (containerImage, error) {
 	dockerfile, err := b.readDeployFile("Dockerfile")
 	if err != nil {
-		return nil, err
+		return containerImage{}, err
 	}
-	config, err := parseFinalStage(string(dockerfile))
+	stage, err := parseFinalStage(string(dockerfile))
 	if err != nil {
-		return nil, err
+		return containerImage{}, err
 	}
+	stage.Labels = labels
 	layer, err := b.imageLayer(files)
 	if err != nil {
-		return nil, err
+		return containerImage{}, err
 	}
 
-	metadata, err := json.Marshal(map[string]any{
+	config, err := json.Marshal(map[string]any{
 		"architecture": goarch,
 		"os":           "linux",
 		"created":      b.modTime,
-		"config":       config,
+		"config":       stage,
 		"rootfs": map[string]any{
 			"type":     "layers",
 			"diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))},
 		},
 	})
 	if err != nil {
-		return nil, err
+		return containerImage{}, err
 	}
-	metadataName := fmt.Sprintf("%x.json", sha256.Sum256(metadata))
+	return containerImage{goarch: goarch, config: config, layer: layer}, nil
+}
 
+// dockerArchive returns an image as a tar archive in the format that "docker load" reads.
+func (b *builder) dockerArchive(image containerImage, tag string) ([]byte, error) {
+	configName := fmt.Sprintf("%x.json", sha256.Sum256(image.config))
 	manifest, err := json.Marshal([]map[string]any{{
-		"Config":   metadataName,
-		"RepoTags": tags,
+		"Config":   configName,
+		"RepoTags": []string{tag},
 		"Layers":   []string{"layer.tar"},
 	}})
 	if err != nil {
@@ -64,8 +61,8 @@ func (b *builder) buildContainerImage(goarch string, files []archiveEntry, tags 
 	}
 	return tarArchive(b.modTime, []archiveEntry{
 		{"manifest.json", 0o644, manifest},
-		{metadataName, 0o644, metadata},
-		{"layer.tar", 0o644, layer},
+		{configName, 0o644, image.config},
+		{"layer.tar", 0o644, image.layer},
 	}, nil)
 }
 

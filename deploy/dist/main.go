@@ -1,6 +1,7 @@
-// Command dist builds the release artifacts: an archive for each platform, Debian packages,
-// container images, SBOMs, the Helm chart, a bundle with the documentation and the deployment files,
-// the Python and TypeScript clients, the install script and their checksums.
+// Command dist builds the release artifacts: an archive for each platform, Debian packages, the
+// container image, SBOMs, the Helm chart, a bundle with the documentation and the deployment files,
+// the Python and TypeScript clients, the install script, the release notes and their checksums. It
+// publishes nothing: publish.sh does that.
 //
 //	go run ./deploy/dist -out dist
 //	go run ./deploy/dist -image rondo.tar    # only the image for this machine
@@ -12,10 +13,13 @@
 // Files:
 //
 //   - release.go: the steps of a release, and the artifacts for each platform
+//   - destination.go: the repository and the registry that the artifacts refer to
 //   - compile.go: reproducible invocations of the go command
 //   - archive.go: tar, zip and ar archives with fixed metadata
 //   - debian.go: Debian packages
 //   - image.go, dockerfile.go: container images, configured from deploy/Dockerfile
+//   - oci.go: the multi-platform image and the chart, as a registry stores them
+//   - notes.go: the release notes, from the changelog
 //   - notices.go: the licenses of third-party code
 //   - generate.go: manual pages and SBOMs, which other programs of this repository write
 //   - bundle.go: the documentation and the deployment files, adapted to work without the source
@@ -40,6 +44,9 @@ func main() {
 	tag := flag.String("tag", "rondo:latest", "`NAME` of the image that -image builds")
 	gitTag := flag.String("git-tag", "", "fail unless the source is unmodified and has the version of this `TAG`, such as v0.1.0")
 	clients := flag.String("clients", "", "build only the Python and TypeScript clients, which must have this `VERSION`")
+	to := upstream
+	flag.StringVar(&to.repository, "repository", to.repository, "the repository on GitHub that publishes the release, as `OWNER/NAME`")
+	flag.StringVar(&to.registry, "registry", to.registry, "`HOST` of the registry that gets the image and the chart")
 	flag.Parse()
 
 	var err error
@@ -49,7 +56,7 @@ func main() {
 	case *clients != "":
 		err = buildClients(".", *out, *clients)
 	case *image == "":
-		err = buildRelease(".", *out, strings.Split(*targets, ","), *gitTag)
+		err = buildRelease(".", *out, strings.Split(*targets, ","), *gitTag, to)
 	case *gitTag != "":
 		err = errors.New("-git-tag applies only to a release: leave out -image")
 	default:

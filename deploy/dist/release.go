@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -15,15 +16,18 @@ import (
 
 // builder builds the release of one source tree. It is not safe for concurrent use.
 type builder struct {
-	sourceDir   string         // root of the source tree
-	outDir      string         // receives the artifacts
-	tempDir     string         // holds the compiled binaries; removed by close
-	modTime     time.Time      // modification time of every archived file
-	version     string         // such as 0.1.0; set by loadVersionAndCompletions
-	fullVersion string         // version, with the commit if there is one; set by loadVersionAndCompletions
-	manPages    []archiveEntry // set by loadManPages
-	completions []archiveEntry // shell completion scripts; set by loadVersionAndCompletions
-	checksums   bytes.Buffer   // contents of SHA256SUMS, extended by writeArtifact
+	sourceDir   string           // root of the source tree
+	outDir      string           // receives the artifacts
+	tempDir     string           // holds the compiled binaries; removed by close
+	modTime     time.Time        // modification time of every archived file
+	destination destination      // whose addresses the artifacts contain
+	version     string           // such as 0.1.0; set by loadVersionAndCompletions
+	fullVersion string           // version, with the commit if there is one; set by loadVersionAndCompletions
+	revision    string           // the whole hash of that commit; set by loadVersionAndCompletions
+	manPages    []archiveEntry   // set by loadManPages
+	completions []archiveEntry   // shell completion scripts; set by loadVersionAndCompletions
+	images      []containerImage // extended by buildTarget
+	checksums   bytes.Buffer     // contents of SHA256SUMS, extended by writeArtifact
 }
 
 // newBuilder returns a builder with a new temporary directory. The caller must close it.
@@ -36,7 +40,7 @@ func newBuilder(sourceDir, outDir string) (*builder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &builder{sourceDir: sourceDir, outDir: outDir, tempDir: tempDir, modTime: modTime}, nil
+	return &builder{sourceDir: sourceDir, outDir: outDir, tempDir: tempDir, modTime: modTime, destination: upstream}, nil
 }
 
 // close removes the temporary directory.
@@ -61,7 +65,11 @@ func buildLocalImage(sourceDir, outFile, tag string) error {
 	if err != nil {
 		return err
 	}
-	image, err := b.buildContainerImage(runtime.GOARCH, files, tag)
+	image, err := b.buildContainerImage(runtime.GOARCH, files, nil)
+	if err != nil {
+		return err
+	}
+	archive, err := b.dockerArchive(image, tag)
 	if err != nil {
 		return err
 	}
@@ -69,12 +77,15 @@ func buildLocalImage(sourceDir, outFile, tag string) error {
 	if err := os.MkdirAll(filepath.Dir(outFile), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(outFile, image, 0o644)
+	return os.WriteFile(outFile, archive, 0o644)
 }
 
 // buildRelease writes the artifacts for all targets, given as "OS/ARCH", to outDir. It fails if
 // outDir already exists, or if gitTag is set and does not describe the source.
-func buildRelease(sourceDir, outDir string, targets []string, gitTag string) error {
+func buildRelease(sourceDir, outDir string, targets []string, gitTag string, to destination) error {
+	if err := to.validate(); err != nil {
+		return err
+	}
 	_, err := os.Stat(outDir)
 	if err == nil {
 		return fmt.Errorf("%s already exists: remove it first", outDir)
@@ -88,6 +99,7 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string) err
 		return err
 	}
 	defer b.close()
+	b.destination = to
 
 	// The version and the completions come from a binary that can run on this machine.
 	hostBinary := filepath.Join(b.tempDir, binaryName(runtime.GOOS))
@@ -101,6 +113,10 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string) err
 		if err := checkGitTag(gitTag, b.fullVersion); err != nil {
 			return err
 		}
+	}
+	notes, err := b.readReleaseNotes()
+	if err != nil {
+		return err
 	}
 	if err := b.loadManPages(); err != nil {
 		return fmt.Errorf("generate the manual pages: %w", err)
@@ -118,29 +134,54 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string) err
 		}
 	}
 
-	if err := b.writeChart(); err != nil {
+	chart, err := b.packageChart()
+	if err != nil {
 		return fmt.Errorf("package the Helm chart: %w", err)
+	}
+	if err := b.writeArtifact("rondo-"+b.version+".tgz", 0o644, chart.archive); err != nil {
+		return err
+	}
+	if err := b.writeOCIArchive(b.images, chart); err != nil {
+		return fmt.Errorf("archive the image and the chart: %w", err)
 	}
 	if err := b.writeBundle(); err != nil {
 		return fmt.Errorf("build the bundle: %w", err)
 	}
 
-	readme, err := b.readDeployFile("dist/README.txt")
+	if err := b.writeArtifact("RELEASE_NOTES.md", 0o644, []byte(notes)); err != nil {
+		return err
+	}
+	if err := b.writeFromTemplate("dist/README.txt", 0o644); err != nil {
+		return err
+	}
+	if err := b.writeFromTemplate("install.sh", 0o755); err != nil {
+		return err
+	}
+	return b.writeChecksums()
+}
+
+func (b *builder) readReleaseNotes() (string, error) {
+	changelog, err := os.ReadFile(filepath.Join(b.sourceDir, "CHANGELOG.md"))
+	if err != nil {
+		return "", err
+	}
+	return releaseNotes(string(changelog), b.version, b.destination)
+}
+
+// writeFromTemplate writes a file of the deploy directory, with the release's addresses, and its
+// version in place of the word VERSION.
+func (b *builder) writeFromTemplate(name string, mode fs.FileMode) error {
+	template, err := b.readDeployFile(name)
 	if err != nil {
 		return err
 	}
-	readme = bytes.ReplaceAll(readme, []byte("VERSION"), []byte(b.version))
-	if err := b.writeArtifact("README.txt", 0o644, readme); err != nil {
-		return err
-	}
-	installer, err := b.readDeployFile("install.sh")
-	if err != nil {
-		return err
-	}
-	if err := b.writeArtifact("install.sh", 0o755, installer); err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(outDir, "SHA256SUMS"), b.checksums.Bytes(), 0o644)
+	text := bytes.ReplaceAll(template, []byte("VERSION"), []byte(b.version))
+	return b.writeArtifact(path.Base(name), mode, b.destination.replaceUpstream(text))
+}
+
+// writeChecksums writes SHA256SUMS, which covers the artifacts so far.
+func (b *builder) writeChecksums() error {
+	return os.WriteFile(filepath.Join(b.outDir, "SHA256SUMS"), b.checksums.Bytes(), 0o644)
 }
 
 // checkGitTag returns an error unless a binary that reports fullVersion may be published under tag.
@@ -149,13 +190,17 @@ func checkGitTag(tag, fullVersion string) error {
 	if tag != "v"+version {
 		return fmt.Errorf("the tag is %s, but Release in node/version.go is %s: tag this commit v%[2]s, or change Release", tag, version)
 	}
+	if metadata == "" {
+		return fmt.Errorf("the binary does not know its commit, so the source may differ from %s: build in a Git clone", tag)
+	}
 	if strings.HasSuffix(metadata, "dirty") {
 		return fmt.Errorf("the source differs from the commit of %s: commit or remove what \"git status\" shows", tag)
 	}
 	return nil
 }
 
-// buildTarget writes all artifacts for one platform. It reuses hostBinary for the host's platform.
+// buildTarget writes the artifacts for one platform, and builds its container image. It reuses
+// hostBinary for the host's platform.
 func (b *builder) buildTarget(target, hostBinary string) error {
 	goos, goarch, _ := strings.Cut(target, "/")
 	binary := hostBinary
@@ -193,9 +238,11 @@ func (b *builder) buildTarget(target, hostBinary string) error {
 	if err := b.writeDebianPackage(goarch, files); err != nil {
 		return fmt.Errorf("build the Debian package: %w", err)
 	}
-	if err := b.writeContainerImage(goarch, files); err != nil {
+	image, err := b.buildContainerImage(goarch, files, b.labels())
+	if err != nil {
 		return fmt.Errorf("build the container image: %w", err)
 	}
+	b.images = append(b.images, image)
 	return nil
 }
 
