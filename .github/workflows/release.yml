@@ -1,10 +1,12 @@
-# Tests, builds and publishes a release when a tag such as v0.1.0 is pushed. Only the last job may
-# write, and it runs no code from the repository.
+# Tests, builds and publishes a release when a tag such as v0.1.0 is pushed. Started by hand, it is a
+# dry run, which does everything but publish. Only the last job may write. It builds nothing, and
+# runs one file of the repository: publish.sh, which the system tests rehearse.
 name: Release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -33,7 +35,8 @@ jobs:
       - run: make dist
         env:
           TSC: /usr/bin/tsc # the runner has another, whose version changes
-          TAG: ${{ github.ref_name }} # must match Release in node/version.go
+          TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }} # must match Release in node/version.go
+          REPOSITORY: ${{ github.repository }}
       - uses: actions/upload-artifact@v7
         with:
           name: dist
@@ -44,24 +47,34 @@ jobs:
     needs: [test, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
+    concurrency: publish-${{ github.ref }} # nothing may be pushed between the check and the push
     permissions:
       contents: write # create the release
+      packages: write # push the image and the chart
       id-token: write # sign the attestation
       attestations: write # store it
     steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          sparse-checkout: /deploy/dist/publish.sh
+          sparse-checkout-cone-mode: false
       - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
-      - run: sha256sum --check --strict SHA256SUMS
-        working-directory: dist
-      - uses: actions/attest-build-provenance@v4
+      - name: Log in to the registry
+        run: skopeo login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<< "$TOKEN" # the runner has skopeo, jq and gh
+        env:
+          TOKEN: ${{ github.token }}
+      - name: Check the files and the registry
+        run: deploy/dist/publish.sh --dry-run dist
+      - if: github.event_name == 'push'
+        uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: dist/SHA256SUMS
-      - run: |
-          gh release create "$TAG" dist/* --verify-tag --title "Rondo $TAG" \
-            --notes "Start with README.txt. The changes are listed in https://github.com/$GH_REPO/blob/$TAG/CHANGELOG.md."
+      - name: Publish
+        if: github.event_name == 'push'
+        run: deploy/dist/publish.sh dist
         env:
-          TAG: ${{ github.ref_name }}
-          GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
