@@ -22,14 +22,17 @@ func TestManifestsCanBeAppliedAgain(t *testing.T) {
 	assert.Empty(t, regexp.MustCompile(`kubectl scale .*--replicas`).FindString(read(t, guides+"kubernetes.md")), "the Kubernetes guide scales without editing the manifest")
 }
 
-// The chart installs the image of this release, and its documented commands name its own archive.
+// The chart installs the image of this release, and the documented commands name that version.
 func TestChartHasTheReleaseVersion(t *testing.T) {
 	for _, line := range []string{"version: " + node.Release, `appVersion: "` + node.Release + `"`} {
 		assert.Contains(t, read(t, chart+"Chart.yaml"), "\n"+line+"\n", "Chart.yaml lacks the line %s: change it, and run make manifests", line)
 	}
-	for _, page := range []string{chart + "README.md", guides + "kubernetes.md"} {
-		for _, archive := range regexp.MustCompile(`rondo-\S+\.tgz`).FindAllString(read(t, page), -1) {
-			assert.Equal(t, "rondo-"+node.Release+".tgz", archive, page)
+	published := regexp.MustCompile(`ghcr\.io/rondodb/rondo(?::|/charts/rondo --version )([\w.-]+)`)
+	for _, page := range []string{chart + "README.md", guides + "install.md"} {
+		names := published.FindAllStringSubmatch(read(t, page), -1)
+		require.NotEmpty(t, names, page)
+		for _, name := range names {
+			assert.Equal(t, node.Release, name[1], page)
 		}
 	}
 }
