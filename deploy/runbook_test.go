@@ -155,7 +155,7 @@ func newRunbook(t *testing.T) *runbook {
 		docker := e.run(t, "stat", "-L", "-c", "%g", "/var/run/docker.sock")
 		r.asOperator = []string{"setpriv", "--reuid=54321", "--regid=54321", "--groups=" + docker, "env", "HOME=" + home}
 	}
-	r.adapt = strings.NewReplacer("localhost:7060", r.address, "rondo_", r.name+"_", "rondo:", r.name+":", "~/", home+"/")
+	r.adapt = strings.NewReplacer("localhost:7060", r.address, "rondo_", r.name+"_", "ghcr.io/rondodb/rondo:", r.name+":", "rondo:", r.name+":", "~/", home+"/")
 	r.newImage = r.name + ":0.1.1"
 	e.run(t, "docker", "tag", sharedImage(t), r.name+":latest")
 	t.Cleanup(func() {
