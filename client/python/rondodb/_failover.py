@@ -1,4 +1,4 @@
-"""Sends a request to one node after another, by the rules in docs/api/clients.md.
+"""Sends a request to one node after another, by the rules in docs/design/clients.md.
 
 A deadline is a value of time.monotonic, and durations are in seconds.
 """

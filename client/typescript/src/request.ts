@@ -1,4 +1,4 @@
-// A request, and what its failures say about its outcome. See docs/api/clients.md.
+// A request, and what its failures say about its outcome. See docs/design/clients.md.
 
 import { errorOf, NotAppliedError, OutcomeUnknownError, type Problem, type RondoError } from "./errors.js";
 

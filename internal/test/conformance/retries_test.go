@@ -18,7 +18,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
-// retryScenarios check the rules of docs/api/clients.md. On a busy machine, a client may hedge any
+// retryScenarios check the rules of docs/design/clients.md. On a busy machine, a client may hedge any
 // request that is safe to repeat, so they never count those.
 func retryScenarios() scenarios {
 	all := scenarios{
