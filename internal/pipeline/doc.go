@@ -1,7 +1,7 @@
 // Package pipeline carries many HTTP requests at the same time over one upgraded HTTP/1.1
 // connection. Each request is a small frame with an ID, and responses arrive in any order. Frames
 // that are ready at the same moment share a system call, and a lone frame is sent at once.
-// docs/api/pipelining.md specifies the protocol.
+// docs/design/pipeline-protocol.md specifies the protocol.
 //
 // The package is only a transport. The server turns each frame into an http.Request, and the Handler
 // decides what that means. Whatever a pipeline cannot carry is refused, and the client then sends an
