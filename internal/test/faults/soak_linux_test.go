@@ -41,6 +41,8 @@ const (
 	// soakPatience limits every wait for something that must happen. It is generous because other
 	// programs may be using the processors.
 	soakPatience = 3 * time.Minute
+	// soakProfileInterval is the time between two profiles of a node.
+	soakProfileInterval = 5 * time.Minute
 	// soakTimeout is the timeout of a request.
 	soakTimeout = 3 * time.Second
 	// soakVolume is the size of the volume that the nodes share. The store scales its memtables and
@@ -121,13 +123,13 @@ func TestSoak(t *testing.T) {
 	stopGuests := background(t.Context(), s.addAndRemoveUsers)
 	defer stopGuests()
 
-	hasProfiles := false
+	nextProfiles := soakProfileInterval
 	for round := 1; round <= soakMinRounds || time.Since(s.began) < *soakDuration; round++ {
 		s.deleteEarlierRounds()
 		s.runRound(round)
-		if !hasProfiles && time.Since(s.began) > *soakDuration/2 {
-			s.saveProfiles("middle")
-			hasProfiles = true
+		if elapsed := time.Since(s.began); elapsed >= nextProfiles {
+			s.saveProfiles(fmt.Sprintf("%03.0fmin", elapsed.Minutes()))
+			nextProfiles += soakProfileInterval
 		}
 	}
 	s.saveProfiles("end")
@@ -173,6 +175,8 @@ func startSoak(t *testing.T) *soak {
 	for _, p := range c.nodes {
 		p.Data = filepath.Join(volume, p.Name)
 		p.Log = filepath.Join(s.output, p.Name+".log")
+		// By default, a megabyte of growth would be only two samples in the heap profile.
+		p.Env = append(p.Env, "GODEBUG=memprofilerate=16384")
 		// The cache must be full before the warm-up ends. The test makes all ring changes itself.
 		p.Args = []string{"--cache", "1MiB", "--auto-join", "false", "--auto-replace", "off"}
 		p.Args = append(p.Args, "--backup-to", s.scheduledDir(), "--backup-interval", "40s", "--backup-keep", "1h")
