@@ -81,7 +81,14 @@ func (d driver) closedLoop(ctx context.Context, duration time.Duration) outcome 
 func (d driver) openLoop(ctx context.Context, rate int, duration time.Duration) outcome {
 	count := int(float64(rate) * duration.Seconds())
 	d.samples = make([]sample, 0, count)
-	queue := make(chan time.Duration, count) // since start; the garbage collector would scan a time.Time
+	return d.run(ctx, d.generator.DoTransaction, atFixedRate(ctx, rate, count))
+}
+
+// atFixedRate makes rate operations due per second, until count have been due or ctx ends. Operations
+// that are overdue by then stay in the schedule, so that a backlog shows in the latency.
+func atFixedRate(ctx context.Context, rate, count int) schedule {
+	maxBacklog := min(count, rate*int(stallLimit.Seconds()))
+	queue := make(chan time.Duration, maxBacklog) // since start; the garbage collector would scan a time.Time
 	start := time.Now()
 	go func() {
 		defer close(queue)
@@ -91,10 +98,10 @@ func (d driver) openLoop(ctx context.Context, rate int, duration time.Duration) 
 			queue <- due
 		}
 	}()
-	return d.run(ctx, d.generator.DoTransaction, func() (time.Time, bool) {
+	return func() (time.Time, bool) {
 		due, ok := <-queue
 		return start.Add(due), ok
-	})
+	}
 }
 
 // sleepUntil sleeps in the kernel. Go's timers fire up to a millisecond late in an idle process,

@@ -512,7 +512,7 @@ func (b *recoveryBenchmark) runLoadDuring(ctx context.Context, rate int, work fu
 	defer finish()
 	next := schedule(func() (time.Time, bool) { return time.Now(), working.Err() == nil })
 	if rate != unlimited {
-		next = atFixedRate(working, rate)
+		next = atFixedRate(working, rate, math.MaxInt)
 	}
 
 	d := driver{generator: generator, db: b.db, threads: b.opts.threads}
@@ -521,25 +521,6 @@ func (b *recoveryBenchmark) runLoadDuring(ctx context.Context, rate int, work fu
 	err = work()
 	finish()
 	return <-done, err
-}
-
-// atFixedRate is the schedule of driver.openLoop for a run whose length is not known. Operations that
-// are due when ctx ends are still sent, so that a backlog shows in the latency.
-func atFixedRate(ctx context.Context, rate int) schedule {
-	start := time.Now()
-	queue := make(chan time.Duration, rate*int(stallLimit.Seconds())) // since start
-	go func() {
-		defer close(queue)
-		for i := 0; ctx.Err() == nil; i++ {
-			due := time.Duration(i) * time.Second / time.Duration(rate)
-			sleepUntil(start.Add(due))
-			queue <- due
-		}
-	}()
-	return func() (time.Time, bool) {
-		due, ok := <-queue
-		return start.Add(due), ok
-	}
 }
 
 // stopwatch measures the duration of an event, and how busy the processors are meanwhile.
