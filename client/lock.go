@@ -274,7 +274,7 @@ func (l *Lock) abandon(ctx context.Context) {
 	}()
 }
 
-// undoAcquisition deletes the key if an attempt has created it, or still does.
+// undoAcquisition deletes the key if an attempt has created it, or may still create it.
 func (l *Lock) undoAcquisition(ctx context.Context) error {
 	if l.unfinishedCreation != nil {
 		<-l.unfinishedCreation // its outcome is in the fields of l

@@ -117,7 +117,7 @@ class AsyncLock:
             raise
 
     async def _undo_acquisition(self) -> None:
-        """Delete the key if an attempt has created it, or still does."""
+        """Delete the key if an attempt has created it, or may still create it."""
         latest_start = self._latest_deadline + DEADLINE_MARGIN
 
         async def delete_later() -> None:

@@ -133,7 +133,7 @@ export class Lock {
     return undefined;
   }
 
-  /** Deletes the key if an attempt has created it, or still does. */
+  /** Deletes the key if an attempt has created it, or may still create it. */
   async #undoAcquisition(): Promise<void> {
     await this.#creating;
     const mayOwnKey = this.#revision !== "" || this.#latest?.state.uncertain;
