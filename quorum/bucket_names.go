@@ -32,7 +32,7 @@ func (c *Coordinator) BucketNames(ctx context.Context) ([]string, error) {
 	defer cancel()
 
 	var ids []string
-	err := c.runAdmitted(ctx, &c.lists, func(ctx context.Context) (err *request.Error) {
+	err := c.runAdmitted(ctx, &c.listings, func(ctx context.Context) (err *request.Error) {
 		ids, err = c.scanBucketIDs(ctx)
 		return err
 	})

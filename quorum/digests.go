@@ -16,7 +16,7 @@ import (
 // *request.Error. See docs/design/backup.md.
 func (c *Coordinator) Digests(ctx context.Context, bucket string, r request.Level) (api.Digests, error) {
 	var digests api.Digests
-	err := c.serveClientOperation(ctx, &c.lists, func(ctx context.Context) *request.Error {
+	err := c.serveClientOperation(ctx, &c.listings, func(ctx context.Context) *request.Error {
 		if err := c.config.Buckets.AwaitReadable(ctx, bucket); err != nil {
 			return err
 		}

@@ -48,11 +48,11 @@ type ReplicaState struct {
 // Nodes further down are listed only if they hold a hint. A replica that does not respond is part
 // of the result, and not an error.
 func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, error) {
-	if e := c.admitOperation(ctx, &c.lists); e != nil {
+	if e := c.admitOperation(ctx, &c.listings); e != nil {
 		e.Outcome = ""
 		return Explanation{}, e
 	}
-	defer c.releaseAdmission(ctx, &c.lists)
+	defer c.releaseAdmission(ctx, &c.listings)
 	t, e := c.locateReplicas(key)
 	if e != nil {
 		e.Outcome = ""

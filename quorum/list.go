@@ -109,9 +109,9 @@ type ListPage struct {
 // ListOptions.By, they are returned in the order of the indexed values. Otherwise the order is
 // unspecified.
 func (c *Coordinator) List(ctx context.Context, bucket string, options ListOptions) (ListPage, error) {
-	kind := &c.lists
+	kind := &c.listings
 	if settings := c.config.Buckets.Get(bucket); settings.IsPrefixInOneGroup(options.Prefix) || options.By != "" {
-		kind = &c.pages
+		kind = &c.queries
 	}
 
 	var page ListPage

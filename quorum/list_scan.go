@@ -336,9 +336,9 @@ func (c *Coordinator) HandleList(ctx context.Context, _ ring.NodeID, ringVersion
 
 // scanLocal runs a scan on the local replica, subject to admission control. It may block on the disk.
 func (c *Coordinator) scanLocal(ctx context.Context, ringVersion uint64, req *replica.ScanRequest) (replica.ScanResponse, error) {
-	kind := &c.scans
+	kind := &c.listingScans
 	if req.Page != nil {
-		kind = &c.pageScans
+		kind = &c.queryScans
 	}
 	if err := c.admitOperation(ctx, kind); err != nil {
 		return replica.ScanResponse{}, &message.Refusal{Text: err.Detail, Kind: health.Overloaded}

@@ -447,7 +447,7 @@ func TestOneUserCannotTakeAllListings(t *testing.T) {
 			return err
 		}
 
-		limit := coordinator.lists.limit.Size()
+		limit := coordinator.listings.limit.Size()
 		done := make(chan error, limit)
 		for range limit {
 			go func() { done <- list("greedy") }()
