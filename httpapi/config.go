@@ -58,7 +58,7 @@ type Buckets interface {
 
 // Config configures a Server. The first six fields are required.
 type Config struct {
-	Coordinator  dynamodb.Coordinator
+	Coordinator  dynamodb.Coordinator // for all routes: it includes kv.Coordinator
 	Transactions kv.Transactions
 	Buckets      Buckets
 	Node         Node

@@ -67,6 +67,7 @@
 //	sample_*.go                 what weaker consistency levels would save and miss
 //	write_distribution.go       sends an object to another region only once
 //	write_memory.go             limits the memory of writes that read large objects
+//	forward_messages.go         the encoding of forwarded writes and their results
 //	calls.go                    single messages to replicas
 //	receipt.go, errors.go       receipts and error messages
 //	batch*.go                   many keys with one message per node

@@ -129,5 +129,5 @@ func demoForRelease(text string) string {
 // composeNodeFile defines the node that all Compose files extend.
 const composeNodeFile = "deploy/compose/node.yaml"
 
-// composeLocalImage are the lines of composeNodeFile that a release replaces with its published image.
+// composeLocalImage is the part of composeNodeFile that a release replaces with its published image.
 const composeLocalImage = "image: ${RONDO_IMAGE:-rondo}\n    pull_policy: never # the image is not on Docker Hub\n"

@@ -29,7 +29,7 @@ type descriptor struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 }
 
-// blobs has the contents of an OCI image layout, by digest.
+// blobs holds the contents of an OCI image layout, by digest.
 type blobs map[string][]byte
 
 func (s blobs) add(mediaType string, data []byte) descriptor {

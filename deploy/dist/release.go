@@ -168,8 +168,8 @@ func (b *builder) readReleaseNotes() (string, error) {
 	return releaseNotes(string(changelog), b.version, b.destination)
 }
 
-// writeFromTemplate writes a file of the deploy directory, with the release's addresses, and its
-// version in place of the word VERSION.
+// writeFromTemplate copies a file from the deploy directory into the release. It fills in the
+// release's addresses, and replaces the word VERSION with its version.
 func (b *builder) writeFromTemplate(name string, mode fs.FileMode) error {
 	template, err := b.readDeployFile(name)
 	if err != nil {

@@ -20,7 +20,7 @@
 //	path.go      bucket and key in the URL path
 //	query.go     query parameters
 //	ignored.go   rejecting misspelled conditions, and bodies that no handler reads
-//	body.go      reading the request body within the memory budget
+//	body.go      reading the request body within the memory budget; decompress.go decompresses it
 //	decode.go    strict decoding of JSON bodies
 //	access.go    permission checks and their errors
 //	response.go  buffered and streamed responses

@@ -1,8 +1,8 @@
-// Package quota keeps an account for each user who must leave room for others, so that one user cannot
-// starve them.
+// Package quota tracks the resources of each user who has a quota, so that one user cannot starve the
+// others.
 //
-// An account names its user in the node's counted limits (budget.Limit), and holds what those cannot
-// count: the user's memory, watched buckets and queries of all nodes.
+// An Account tracks the user's memory, watched buckets and queries of all nodes. Concurrent requests are
+// counted by a budget.Limit instead, under the name that Account.User returns.
 package quota
 
 import (

@@ -7,4 +7,5 @@
 //	bucket.go      Bucket settings and BucketType
 //	error.go       Error, and how a failed write may be retried
 //	membership.go  Membership: this node's view of the cluster
+//	user.go        the user whose share of the limits an operation uses
 package request
