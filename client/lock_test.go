@@ -248,6 +248,7 @@ func TestDelayedAttemptLeavesNoLock(t *testing.T) {
 		time.Sleep(patience)
 		require.NoError(t, holder.Unlock())
 		time.Sleep(2 * delay)
+		synctest.Wait()
 
 		assert.Equal(t, 4, s.last, "the holder and the waiter must each create and delete the key")
 		assert.Zero(t, s.revision)
@@ -275,6 +276,7 @@ func TestAttemptInAPausedNodeLeavesNoLock(t *testing.T) {
 		time.Sleep(release)
 		require.NoError(t, holder.Unlock())
 		time.Sleep(defaultLease / 3)
+		synctest.Wait()
 
 		assert.Equal(t, 4, s.last, "the holder and the waiter must each create and delete the key")
 		assert.Zero(t, s.revision)
