@@ -64,7 +64,9 @@ func TestRevocationAbortsRequests(t *testing.T) {
 			upload := rawRequest(alice, "PUT /v1/kv/b/k?timeout=60s", strings.Repeat("x", 100<<10))
 			for _, request := range []string{
 				rawRequest(alice, "GET /v1/watch/b", ""), // a stream that is not read
-				rawRequest(alice, "GET /v1/kv/b/k?wait=30s", "", "If-None-Match: "+`"none"`),
+				// Not the key of the import, which stores its first line when it is aborted. That can be one
+				// check earlier, and the poll would then finish, but its unread response would block the pipe.
+				rawRequest(alice, "GET /v1/kv/b/unchanged?wait=30s", "", "If-None-Match: "+`"none"`),
 				rawRequest(alice, "GET /v1/kv/b/large?raw=true", ""),
 				rawRequest(alice, "DELETE /v1/kv/b?all=true", ""),
 				rawRequest(alice, "GET /v1/export/b", ""),
