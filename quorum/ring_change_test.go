@@ -528,6 +528,71 @@ func TestReadAtAnOwnerThatRegainsTheKey(t *testing.T) {
 	})
 }
 
+// The same for a write or a read repair from the joint phase. One other owner is down, so the former
+// owner is needed under the old ring, but not under the new one.
+func TestWriteToAnOwnerThatRegainsTheKey(t *testing.T) {
+	get := func(t *testing.T, n *memNode, key ring.Key) {
+		got, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
+		require.NoError(t, err)
+		assert.Equal(t, []string{"old"}, values(got.Object))
+	}
+	put := func(t *testing.T, n *memNode, key ring.Key) {
+		_, err := n.coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
+		require.NoError(t, err)
+		got, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
+		require.NoError(t, err)
+		assert.Equal(t, []string{"new"}, values(got.Object))
+	}
+	for name, test := range map[string]struct {
+		linearizable bool
+		operation    func(*testing.T, *memNode, ring.Key)
+	}{
+		"get":              {operation: get},
+		"linearizable get": {operation: get, linearizable: true},
+		"put":              {operation: put},
+		"linearizable put": {operation: put, linearizable: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, change, key := turned(t, 4, 2, 3, 4)
+				defer c.close()
+				change = withQuorumBucket(t, change, 3, test.linearizable)
+				regaining, err := change[3].BeginChange(change[0].Members(), nil)
+				require.NoError(t, err)
+				group := ring.ReplicaGroup{Partition: regaining.Partition(key.Token), N: 3}
+				formerOwner := c.node(1)
+				staying := slices.DeleteFunc(slices.Clone(change[0].Owners(group.Partition, group.N)), func(id ring.NodeID) bool {
+					return id == formerOwner.id
+				})
+				leader := c.nodes[staying[0]]
+
+				// The former owner misses a write, so that a read must repair it.
+				c.adopt(change[2])
+				c.away(true, formerOwner)
+				_, err = leader.coordinator.Put(t.Context(), key, text("old"), WriteOptions{})
+				require.NoError(t, err)
+				c.back(formerOwner)
+				c.away(true, c.nodes[staying[1]])
+
+				const delay = 50 * time.Millisecond
+				c.setFates(func(_, to ring.NodeID, class string) fate {
+					if class == "write" && to == formerOwner.id {
+						return fate{delay: delay}
+					}
+					return fate{}
+				})
+				time.AfterFunc(delay/2, func() {
+					formerOwner.store.set(func() { formerOwner.store.silent[group] = true })
+					c.adopt(regaining)
+				})
+				start := time.Now()
+				test.operation(t, leader, key)
+				assert.GreaterOrEqual(t, time.Since(start), delay, "the operation must wait for the former owner")
+			})
+		})
+	}
+}
+
 // withQuorumBucket returns the layouts of a ring change with settings for bucket "b".
 func withQuorumBucket(t *testing.T, change [4]*ring.Layout, n int, linearizable bool) [4]*ring.Layout {
 	t.Helper()

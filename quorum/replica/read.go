@@ -107,16 +107,10 @@ func (r *Replica) admitRead(ringVersion uint64, key ring.Key) (*ring.Layout, rin
 	if err != nil {
 		return nil, ring.ReplicaGroup{}, err
 	}
-	err = r.store.CheckRecovered(group)
-	if err == nil {
-		return own, group, nil
+	if err := r.checkRecovered(ringVersion, group); err != nil {
+		return nil, ring.ReplicaGroup{}, err
 	}
-	isPendingOwner := !own.Owns(r.config.Membership.Self(), group.Partition, group.N)
-	if isPendingOwner && ringVersion < own.Version() {
-		// The coordinator retries under the newer ring, in which it may not need this node.
-		err = StaleRingError(own)
-	}
-	return nil, ring.ReplicaGroup{}, err
+	return own, group, nil
 }
 
 func (r *Replica) checkReadable() error {

@@ -160,6 +160,22 @@ func (r *Replica) checkRingAndOwnership(ringVersion uint64, key ring.Key) (*ring
 	return own, ring.ReplicaGroup{Partition: partition, N: n}, nil
 }
 
+// checkRecovered is Store.CheckRecovered for a request. If this node has a newer ring in which it does
+// not own the group, for example because it is regaining it, the error reports that ring. The
+// coordinator then retries under it, and may not need this node.
+func (r *Replica) checkRecovered(ringVersion uint64, group ring.ReplicaGroup) error {
+	err := r.store.CheckRecovered(group)
+	if err == nil {
+		return nil
+	}
+	own := r.config.Membership.Layout()
+	hasNewerRing := own != nil && own.Version() > ringVersion
+	if hasNewerRing && !own.Owns(r.config.Membership.Self(), group.Partition, group.N) {
+		return StaleRingError(own)
+	}
+	return err
+}
+
 // ringChanged reports whether this node's ring is no longer the one under which a request was
 // admitted, or the request's ring version has since fallen below the floor.
 func (r *Replica) ringChanged(admitted *ring.Layout, ringVersion uint64) bool {
