@@ -171,7 +171,7 @@ func (d *eventDetector) setBaseline(state ClusterState) {
 	for _, node := range state.Nodes {
 		d.alive[node.ID] = node.Alive
 	}
-	d.state = ClusterState{Ring: state.Ring, Stable: true, Damaged: state.Damaged, ReadOnly: state.ReadOnly, Failovers: state.Failovers}
+	d.state = ClusterState{Ring: state.Ring, Stable: state.Stable, Damaged: state.Damaged, ReadOnly: state.ReadOnly, Failovers: state.Failovers}
 }
 
 // detectFailedRequests accumulates failures, and returns an event when they are due to be reported.
@@ -273,7 +273,7 @@ func (d *eventDetector) detectRingChanges(now time.Time, state ClusterState, emi
 			Detail: strings.Join(state.Members, ", "),
 		})
 		d.rememberRing(state)
-	case !state.Stable && d.ringChange.since.IsZero():
+	case !state.Stable && d.state.Stable:
 		d.ringChange.since = now
 		emit(ringChanging, "", episode{}, api.Event{Ring: state.Ring, Detail: state.Change})
 	case state.Stable:

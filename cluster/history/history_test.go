@@ -303,6 +303,26 @@ func TestEventsOfANodeThatJoins(t *testing.T) {
 	}
 }
 
+// A node that restarts or joins during a ring change reports its end, but not its start. It does not
+// know how long the change took.
+func TestRingChangeInProgressIsNotReportedAsStarted(t *testing.T) {
+	change := []ClusterState{{Ring: 2}, {Ring: 3}, {Ring: 4, Stable: true}, {Ring: 5}}
+	for name, states := range map[string][]ClusterState{
+		"restart": change,
+		"join":    append([]ClusterState{{}}, change...),
+	} {
+		var detector eventDetector
+		var got []string
+		for i, state := range states {
+			for _, e := range detector.detectEvents(time.Unix(int64(i), 0), state, 0) {
+				setSeverityAndText(&e)
+				got = append(got, e.Text)
+			}
+		}
+		assert.Equal(t, []string{"Ring 4 is complete.", "A ring change started."}, got, name)
+	}
+}
+
 func TestHintsOfFormerMemberAreNotDelivered(t *testing.T) {
 	old := Node{ID: "old", Name: "n2", Alive: true}
 	replacement := Node{ID: "new", Name: "n2", Alive: true}
