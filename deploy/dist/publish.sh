@@ -34,6 +34,12 @@ publish() {
 # the registry has something else there, or does not answer.
 is_published() {
 	if ! skopeo inspect --raw "docker://$1" > "$work/manifest" 2> "$work/error"; then
+		# ghcr.io can deny access to a package that does not exist yet. If it does exist, a login that
+		# may not read it cannot replace it either.
+		if grep -qE '403 \(?Forbidden|: denied|resource is denied' "$work/error"; then
+			echo "Access to $1 is denied: either the package is new, or this login cannot publish it."
+			return 1
+		fi
 		grep -qE 'manifest unknown|name unknown' "$work/error" || fail "cannot tell whether $1 exists: $(cat "$work/error")"
 		return 1
 	fi

@@ -7,7 +7,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -80,6 +82,56 @@ func TestPublish(t *testing.T) {
 			assert.Equal(t, "a binary for "+goarch, string(pulled.binary))
 		}
 	})
+}
+
+// Registries differ in what they answer for a package that does not exist, as before the first release.
+func TestPublishNewPackage(t *testing.T) {
+	r := newRehearsal(t)
+	dist := placeholderRelease(t, node.Release)
+	const denied = `{"errors": [{"code": "DENIED", "message": "requested access to the resource is denied"}]}`
+	for _, test := range []struct {
+		name   string
+		path   string // the requests that fail
+		status int
+		body   string
+		want   string
+	}{
+		{"token denied", "/token", http.StatusForbidden, denied, "Would run: skopeo copy"},
+		{"manifest denied", "/manifests/", http.StatusForbidden, denied, "Would run: skopeo copy"},
+		{"name unknown", "/manifests/", http.StatusNotFound, `{"errors": [{"code": "NAME_UNKNOWN"}]}`, "Would run: skopeo copy"},
+		{"wrong password", "/token", http.StatusUnauthorized, `{"errors": [{"code": "UNAUTHORIZED"}]}`, "cannot tell whether"},
+		{"outage", "/manifests/", http.StatusServiceUnavailable, "", "cannot tell whether"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			startFailingRegistry(t, test.path, test.status, test.body)
+			out, err := r.publish(t, "--dry-run", dist)
+			assert.Contains(t, out, test.want, "error: %v", err)
+		})
+	}
+}
+
+// startFailingRegistry runs a registry that requires a token, as ghcr.io does, until the test ends.
+// It gives the answer to all requests whose path contains path.
+func startFailingRegistry(t *testing.T, path string, status int, body string) {
+	t.Helper()
+	listener, err := net.Listen("tcp", loopback.registry)
+	require.NoError(t, err)
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		switch {
+		case strings.Contains(r.URL.Path, path):
+			w.WriteHeader(status)
+			fmt.Fprint(w, body)
+		case r.URL.Path == "/token":
+			fmt.Fprint(w, `{"token": "token"}`)
+		default:
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+loopback.registry+`/token"`)
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(handler)}}
+	server.Start()
+	t.Cleanup(server.Close)
 }
 
 // rehearsal runs publish.sh with the real skopeo, and with a gh that only records its arguments.
