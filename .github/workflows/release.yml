@@ -53,6 +53,8 @@ jobs:
       packages: write # push the image and the chart
       id-token: write # sign the attestation
       attestations: write # store it
+    env:
+      REGISTRY_AUTH_FILE: /tmp/registry-auth.json # skopeo's default is in /run, which may not be writable
     steps:
       - uses: actions/checkout@v6
         with:
