@@ -125,6 +125,9 @@ func copySource(to, end string) error {
 		if filepath.Ext(name) == ".go" && filepath.Dir(name) != filepath.Join("cmd", "rondo") {
 			b = append(b, end...)
 		}
+		if name == "CHANGELOG.md" { // as the release checklist says
+			b = bytes.Replace(b, []byte(" (unreleased)\n"), []byte("\n"), 1)
+		}
 		return os.WriteFile(filepath.Join(to, name), b, 0o644)
 	})
 }

@@ -42,7 +42,7 @@ func main() {
 	targets := flag.String("targets", allTargets, "platforms to build for, as `OS/ARCH,…`")
 	image := flag.String("image", "", "build only the container image for this machine, and write it to `FILE`")
 	tag := flag.String("tag", "rondo:latest", "`NAME` of the image that -image builds")
-	gitTag := flag.String("git-tag", "", "fail unless the source is unmodified and has the version of this `TAG`, such as v0.1.0")
+	gitTag := flag.String("git-tag", "", "fail unless the source is unmodified, and its version and changelog are those of this `TAG`, such as v0.1.0")
 	clients := flag.String("clients", "", "build only the Python and TypeScript clients, which must have this `VERSION`")
 	to := upstream
 	flag.StringVar(&to.repository, "repository", to.repository, "the repository on GitHub that publishes the release, as `OWNER/NAME`")

@@ -6,9 +6,23 @@ import (
 	"strings"
 )
 
+// versionHeading matches the heading of a version's section in the changelog.
+func versionHeading(version string) *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^## ` + regexp.QuoteMeta(version) + `( .*)?$`)
+}
+
+// checkReleased returns an error if the changelog still calls a version unreleased.
+func checkReleased(changelog, version string) error {
+	heading := versionHeading(version).FindString(changelog)
+	if strings.Contains(strings.ToLower(heading), "unreleased") {
+		return fmt.Errorf("CHANGELOG.md still has the heading %q: follow the release checklist in CONTRIBUTING.md, and tag the resulting commit", heading)
+	}
+	return nil
+}
+
 // releaseNotes returns the section of the changelog for a version, as text for the release's page.
 func releaseNotes(changelog, version string, to destination) (string, error) {
-	heading := regexp.MustCompile(`(?m)^## ` + regexp.QuoteMeta(version) + `( .*)?$`).FindStringIndex(changelog)
+	heading := versionHeading(version).FindStringIndex(changelog)
 	if heading == nil {
 		return "", fmt.Errorf(`CHANGELOG.md has no section "## %s": add it, because it becomes the release notes`, version)
 	}

@@ -48,3 +48,9 @@ func TestReleaseNeedsNotes(t *testing.T) {
 	_, err = releaseNotes(changelog, "1.2.30", fork)
 	assert.ErrorContains(t, err, "is empty")
 }
+
+func TestTagNeedsAReleasedVersion(t *testing.T) {
+	const changelog = "## 1.2.4 (Unreleased)\n\n## 1.2.3 (2027-01-02)\n\nFixes unreleased locks.\n"
+	assert.ErrorContains(t, checkReleased(changelog, "1.2.4"), `still has the heading "## 1.2.4 (Unreleased)"`)
+	assert.NoError(t, checkReleased(changelog, "1.2.3"))
+}

@@ -109,12 +109,19 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string, to 
 	if err := b.loadVersionAndCompletions(hostBinary); err != nil {
 		return err
 	}
+	changelog, err := os.ReadFile(filepath.Join(sourceDir, "CHANGELOG.md"))
+	if err != nil {
+		return err
+	}
 	if gitTag != "" {
 		if err := checkGitTag(gitTag, b.fullVersion); err != nil {
 			return err
 		}
+		if err := checkReleased(string(changelog), b.version); err != nil {
+			return err
+		}
 	}
-	notes, err := b.readReleaseNotes()
+	notes, err := releaseNotes(string(changelog), b.version, to)
 	if err != nil {
 		return err
 	}
@@ -160,16 +167,8 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string, to 
 	return b.writeChecksums()
 }
 
-func (b *builder) readReleaseNotes() (string, error) {
-	changelog, err := os.ReadFile(filepath.Join(b.sourceDir, "CHANGELOG.md"))
-	if err != nil {
-		return "", err
-	}
-	return releaseNotes(string(changelog), b.version, b.destination)
-}
-
-// writeFromTemplate copies a file from the deploy directory into the release. It fills in the
-// release's addresses, and replaces the word VERSION with its version.
+// writeFromTemplate writes a file of the deploy directory, with the release's addresses, and its
+// version in place of the word VERSION.
 func (b *builder) writeFromTemplate(name string, mode fs.FileMode) error {
 	template, err := b.readDeployFile(name)
 	if err != nil {
