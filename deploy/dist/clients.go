@@ -58,7 +58,8 @@ func (b *builder) writeWheel() error {
 	if err != nil {
 		return err
 	}
-	return b.writeArtifact(path.Base(wheels[0]), 0o644, wheel)
+	b.wheelName = path.Base(wheels[0])
+	return b.writeArtifact(b.wheelName, 0o644, wheel)
 }
 
 // normalizeZip returns a copy of a zip file that depends on neither the time nor the umask.

@@ -26,6 +26,7 @@ type builder struct {
 	revision    string           // the whole hash of that commit; set by loadVersionAndCompletions
 	manPages    []archiveEntry   // set by loadManPages
 	completions []archiveEntry   // shell completion scripts; set by loadVersionAndCompletions
+	wheelName   string           // file name of the Python client; set by writeWheel
 	images      []containerImage // extended by buildTarget
 	checksums   bytes.Buffer     // contents of SHA256SUMS, extended by writeArtifact
 }
@@ -167,14 +168,15 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string, to 
 	return b.writeChecksums()
 }
 
-// writeFromTemplate writes a file of the deploy directory, with the release's addresses, and its
-// version in place of the word VERSION.
+// writeFromTemplate writes a file of the deploy directory, with the release's addresses, its
+// version in place of the word VERSION, and the name of its wheel in place of WHEEL.
 func (b *builder) writeFromTemplate(name string, mode fs.FileMode) error {
 	template, err := b.readDeployFile(name)
 	if err != nil {
 		return err
 	}
 	text := bytes.ReplaceAll(template, []byte("VERSION"), []byte(b.version))
+	text = bytes.ReplaceAll(text, []byte("WHEEL"), []byte(b.wheelName))
 	return b.writeArtifact(path.Base(name), mode, b.destination.replaceUpstream(text))
 }
 
