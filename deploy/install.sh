@@ -8,6 +8,7 @@
 # as root on a systemd host, it also installs the service, but does not start or restart it.
 # Packagers can set DESTDIR, which is prepended to every path.
 set -eu
+umask 022 # sudo keeps a stricter one, which would hide the new directories from the service
 
 version=VERSION # "make dist" sets it
 release_url=${RELEASE_URL:-https://github.com/rondodb/rondo/releases/download/v$version}

@@ -307,9 +307,12 @@ func TestInstall(t *testing.T) {
 	script := filepath.Join(dir, "dist", "install.sh")
 	root := t.TempDir()
 	env := []string{"DESTDIR=" + root}
-	if out, err := runIn(t, env, "sh", script, archive); err != nil {
+	if out, err := runIn(t, env, "sh", "-c", `umask 077; sh "$0" "$1"`, script, archive); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	settingsDir, err := os.Stat(filepath.Join(root, "etc/rondo"))
+	require.NoError(t, err)
+	assert.Equal(t, os.FileMode(0o755), settingsDir.Mode().Perm(), "the service reads its secret there")
 	out, err := runIn(t, nil, filepath.Join(root, "usr/local/bin/rondo"), "version")
 	assert.NoError(t, err, out)
 	assert.Regexp(t, "^rondo ", out)
