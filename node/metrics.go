@@ -79,6 +79,8 @@ var instanceMetrics = metrics.Table[*instance]{
 				emit(limit.Rejections(), "limit", limit.Name())
 			}
 		}),
+	metrics.Value(metrics.Requests.Gauge("rondo_watch_log_bytes", "Approximate memory for the keys of watched buckets that have changed in the last ten minutes. It is limited to about 32 MiB."),
+		func(in *instance) any { return in.changes.LogBytes() + in.watchers.LogBytes() }),
 	metrics.Series(metrics.Requests.Gauge("rondo_http_certificate_expiry_seconds", "Time until the TLS certificate in RONDO_HTTP_CERT expires; negative once it has. Absent without that setting."),
 		func(in *instance, emit metrics.Emit) {
 			if in.https != nil {

@@ -164,3 +164,10 @@ func (l *changeLog) nextSequence() uint64 {
 	defer l.mu.Unlock()
 	return l.end()
 }
+
+// byteSize returns the approximate memory of the logged keys.
+func (l *changeLog) byteSize() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.size
+}

@@ -140,6 +140,18 @@ func (h *Hub) Stats() Stats {
 	return Stats{Watchers: h.watchers, Buckets: len(h.topics), Resets: h.resets.Load()}
 }
 
+// LogBytes returns the approximate memory of the changes that the hub keeps for watchers that resume, in
+// bytes.
+func (h *Hub) LogBytes() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	total := 0
+	for _, t := range h.topics {
+		total += t.log.byteSize()
+	}
+	return total
+}
+
 // startPollers starts a poller for each member that has none. The caller holds mu.
 func (h *Hub) startPollers() {
 	// The local poller also does the housekeeping, so it runs even if this node is not a member.

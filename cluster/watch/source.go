@@ -61,6 +61,15 @@ func (s *Source) currentLogs() map[string]*changeLog {
 // WatchedBucketCount returns the number of buckets that any node watches.
 func (s *Source) WatchedBucketCount() int { return len(s.currentLogs()) }
 
+// LogBytes returns the approximate memory of the change logs, in bytes.
+func (s *Source) LogBytes() int {
+	total := 0
+	for _, log := range s.currentLogs() {
+		total += log.byteSize()
+	}
+	return total
+}
+
 // RecordChange records that a key may have changed. The store calls it for every write. While
 // nothing is watched, it costs one atomic load.
 func (s *Source) RecordChange(bucketID, key string) {

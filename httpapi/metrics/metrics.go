@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"maps"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"sync"
@@ -122,13 +123,15 @@ var _ quorum.Observer = (*Metrics)(nil)
 // New returns a registry that includes the metrics of the Go runtime and of the process. nodeMetrics
 // defines what the node sends at each scrape; see SetScrapeSources. names may be nil.
 func New(names *nodename.Directory, nodeMetrics ...Definition) *Metrics {
+	// The default metrics of the heap include its garbage, which can hide a slow growth.
+	liveHeap := collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile(`^/gc/heap/live:bytes$`)}
 	m := &Metrics{
 		names:       names,
 		registry:    prometheus.NewRegistry(),
 		definitions: map[string]Definition{},
 		events:      map[quorum.Event]prometheus.Counter{},
 	}
-	m.registry.MustRegister(collectors.NewGoCollector())
+	m.registry.MustRegister(collectors.NewGoCollector(collectors.WithGoCollectorRuntimeMetrics(liveHeap)))
 	m.registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	m.exporter = promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
 		MaxRequestsInFlight: maxConcurrentScrapes,

@@ -32,7 +32,7 @@ const minTrendTime = 30 * time.Minute
 // the tables of this small store are closed sooner.
 const oldDescriptorAge = 5 * time.Minute
 
-// resource is something that must level off.
+// resource is something that must level off, or stay within a bound.
 type resource struct {
 	name       string
 	measure    func(o *observation) (float64, error)
@@ -40,12 +40,17 @@ type resource struct {
 	noise      float64 // the growth that is always allowed, in units
 	percentile trend.Percentile
 
+	// bound, unless zero, is a limit in units that the design guarantees. The resource may then follow the
+	// load instead of levelling off.
+	bound float64
+
 	survivesRestarts bool
 }
 
 var resources = []resource{
 	{name: "resident MiB", measure: metricValue("process_resident_memory_bytes"), unit: 1 << 20, noise: 2, percentile: trend.Median},
-	{name: "heap MiB", measure: metricValue("go_memstats_heap_alloc_bytes"), unit: 1 << 20, noise: 2, percentile: trend.Median},
+	{name: "live heap MiB without change logs", measure: heapWithoutChangeLogs, unit: 1 << 20, noise: 1, percentile: trend.Median},
+	{name: "change logs MiB", measure: metricValue("rondo_watch_log_bytes"), unit: 1 << 20, percentile: trend.Median, bound: 32},
 	// The idle workers that a burst of requests leaves behind end only gradually.
 	{name: "goroutines", measure: metricValue("go_goroutines"), unit: 1, noise: 5, percentile: trend.Floor},
 	// The number of all descriptors swings with the clients' connection pools and with compactions.
@@ -68,6 +73,17 @@ func metricValue(name string) func(*observation) (float64, error) {
 		}
 		return value, nil
 	}
+}
+
+// heapWithoutChangeLogs returns the live heap without the change logs for watchers. Those hold the writes
+// and repairs of the last ten minutes, so their size varies by megabytes with the faults in that time.
+func heapWithoutChangeLogs(o *observation) (float64, error) {
+	heap, err := metricValue("go_gc_heap_live_bytes")(o)
+	if err != nil {
+		return 0, err
+	}
+	logs, err := metricValue("rondo_watch_log_bytes")(o)
+	return heap - logs, err
 }
 
 func countOldDescriptors(o *observation) (float64, error) { return float64(o.oldDescriptors), nil }
@@ -335,6 +351,10 @@ func (s *soak) checkTrends(table io.Writer) {
 		for _, p := range s.nodes {
 			growth, err := trend.Measure(s.samples.series[p][i], s.samples.length, r.percentile, r.noise)
 			result := "level"
+			if r.bound > 0 {
+				result = "bounded"
+				growth.Limit = r.bound
+			}
 			switch exemption := s.exemption(p, r); {
 			case exemption != "":
 				result = "not judged: " + exemption
