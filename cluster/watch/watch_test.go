@@ -298,6 +298,8 @@ func TestOldChangesExpire(t *testing.T) {
 		if keys, _, _ := log.read(log.id, 1, maxLogBytes); !slices.Equal(keys, []string{"new"}) {
 			t.Errorf("the source has %q, want the recent change", keys)
 		}
+		assert.Equal(t, entrySize("new"), n.sources[b].LogBytes(), "bytes in the source")
+		assert.Equal(t, entrySize("new"), h.LogBytes(), "bytes in the hub")
 	})
 }
 
