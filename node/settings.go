@@ -106,7 +106,7 @@ func (c *Config) settings() []Setting {
 			Name:        "founders",
 			Group:       groupSetup,
 			Placeholder: "NAME,…",
-			Help:        "names of the nodes that bootstrap a new cluster, all together; use the same list on every node, and keep it when you add nodes (default: none with --join, otherwise this node)",
+			Help:        "names of the nodes that bootstrap a new cluster, all together; use the same list on every node, and do not extend it when you add nodes (default: none with --join, otherwise this node)",
 			value:       listValue(&c.Founders),
 		},
 		{
