@@ -12,7 +12,9 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"text/tabwriter"
@@ -51,8 +53,8 @@ var resources = []resource{
 	{name: "resident MiB", measure: metricValue("process_resident_memory_bytes"), unit: 1 << 20, noise: 2, percentile: trend.Median},
 	{name: "live heap MiB without change logs", measure: heapWithoutChangeLogs, unit: 1 << 20, noise: 1, percentile: trend.Median},
 	{name: "change logs MiB", measure: metricValue("rondo_watch_log_bytes"), unit: 1 << 20, percentile: trend.Median, bound: 32},
-	// The idle workers that a burst of requests leaves behind end only gradually.
-	{name: "goroutines", measure: metricValue("go_goroutines"), unit: 1, noise: 5, percentile: trend.Floor},
+	// The connections that a burst of requests leaves behind end only gradually.
+	{name: "goroutines without idle workers", measure: countGoroutines, unit: 1, noise: 5, percentile: trend.Floor},
 	// The number of all descriptors swings with the clients' connection pools and with compactions.
 	{name: "old file descriptors", measure: countOldDescriptors, unit: 1, noise: 5, percentile: trend.Median},
 	{name: "disk MiB", measure: dataDirectorySize, unit: 1 << 20, noise: 1, percentile: trend.Median, survivesRestarts: true},
@@ -62,6 +64,7 @@ var resources = []resource{
 type observation struct {
 	node           *proc.Process
 	metrics        inspect.Metrics
+	goroutines     string // the profile, as text
 	oldDescriptors int
 }
 
@@ -84,6 +87,32 @@ func heapWithoutChangeLogs(o *observation) (float64, error) {
 	}
 	logs, err := metricValue("rondo_watch_log_bytes")(o)
 	return heap - logs, err
+}
+
+// idleWorker matches the innermost frame of a goroutine that waits for work in a pool. A burst leaves hundreds
+// of them for minutes, and the limits on concurrency bound their number.
+var idleWorker = regexp.MustCompile(`quorum\.\(\*taskGroup\)\.worker\+|peer\.\(\*workerPool\)\.workerLoop\+`)
+
+// goroutineStack matches a stack in the goroutine profile: how many goroutines have it, and its innermost
+// frame outside the runtime.
+var goroutineStack = regexp.MustCompile(`(?m)^(\d+) @.*\n(?:# labels:.*\n)?(.*)`)
+
+// countGoroutines returns the number of goroutines, except idle workers.
+func countGoroutines(o *observation) (float64, error) {
+	total := 0
+	for _, stack := range goroutineStack.FindAllStringSubmatch(o.goroutines, -1) {
+		count, err := strconv.Atoi(stack[1])
+		if err != nil {
+			return 0, err
+		}
+		if !idleWorker.MatchString(stack[2]) {
+			total += count
+		}
+	}
+	if total == 0 {
+		return 0, fmt.Errorf("no stack in the profile %.200q", o.goroutines)
+	}
+	return float64(total), nil
 }
 
 func countOldDescriptors(o *observation) (float64, error) { return float64(o.oldDescriptors), nil }
@@ -134,6 +163,10 @@ func (s *soak) sample(ctx context.Context, p *proc.Process, descriptors *trend.L
 	if err != nil {
 		return nil // it is stopped or paused; trend.Measure notices if too many samples are missing
 	}
+	goroutines, err := s.fetchProfile(ctx, p, "goroutine?debug=1")
+	if err != nil {
+		return nil // likewise
+	}
 	open, err := openDescriptors(p.PID())
 	if err != nil && slices.Contains(s.steady, p) {
 		return fmt.Errorf("list the file descriptors of %s: %w", p.Name, err)
@@ -143,7 +176,12 @@ func (s *soak) sample(ctx context.Context, p *proc.Process, descriptors *trend.L
 	}
 
 	at := time.Since(s.began)
-	o := observation{node: p, metrics: metrics, oldDescriptors: descriptors.Observe(at, open, oldDescriptorAge)}
+	o := observation{
+		node:           p,
+		metrics:        metrics,
+		goroutines:     string(goroutines),
+		oldDescriptors: descriptors.Observe(at, open, oldDescriptorAge),
+	}
 	var values []float64
 	for _, r := range resources {
 		value, err := r.measure(&o)
@@ -221,15 +259,9 @@ func (m *sampler) latest(p *proc.Process) string {
 // two of them.
 func (s *soak) saveProfiles(moment string) {
 	for _, p := range s.steady {
-		config := s.clientConfig(nil, p)
 		for _, profile := range []string{"heap", "goroutine"} {
 			s.eventually("the profiles are saved", func(ctx context.Context) error {
-				request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.URL()+"/debug/pprof/"+profile, nil)
-				if err != nil {
-					return err
-				}
-				request.SetBasicAuth(config.User, config.Password)
-				body, err := fetch(s.table.http, request)
+				body, err := s.fetchProfile(ctx, p, profile)
 				if err != nil {
 					return err
 				}
@@ -237,6 +269,19 @@ func (s *soak) saveProfiles(moment string) {
 			})
 		}
 	}
+}
+
+// fetchProfile returns a profile of a node. name may end with a query.
+func (s *soak) fetchProfile(ctx context.Context, p *proc.Process, name string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, soakTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.URL()+"/debug/pprof/"+name, nil)
+	if err != nil {
+		return nil, err
+	}
+	config := s.clientConfig(nil, p)
+	request.SetBasicAuth(config.User, config.Password)
+	return fetch(s.table.http, request)
 }
 
 // counts says how often things have happened, by name. It is safe for concurrent use.
