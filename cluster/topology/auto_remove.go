@@ -291,6 +291,8 @@ func (r *autoRemover) recordRemovalNotice(notice removalNotice) {
 	switch {
 	case removal == nil || restarting:
 	case repeated && !wasWithheld:
+	case removal.BlockedBy == replacementIsWaiting:
+		r.config.Logger.Warn("dead members will be replaced automatically by new nodes with the same names", "nodes", removal.Nodes, "setting", "--auto-replace (RONDO_AUTO_REPLACE)")
 	case removal.RemainingS == nil:
 		r.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.BlockedBy)
 	default:
@@ -346,6 +348,9 @@ func (r *autoRemover) applyNotice(notice removalNotice) {
 // It does no I/O.
 func (m *Manager) AutoRemoval() *api.AutoRemoval { return m.remover.status() }
 
+// replacementIsWaiting is the BlockedBy of dead members that need no operator.
+const replacementIsWaiting = "a new node with the same name is waiting to take over"
+
 // status implements Manager.AutoRemoval.
 func (r *autoRemover) status() *api.AutoRemoval {
 	r.mu.Lock()
@@ -363,7 +368,7 @@ func (r *autoRemover) status() *api.AutoRemoval {
 	out := &api.AutoRemoval{Nodes: v.names(notice.Nodes), BlockedBy: notice.BlockedBy}
 	if notice.BlockedBy != "" && len(notice.Responding) == 0 && r.awaitsReplacement(v, notice.Nodes) {
 		// Advice on how to make the removal possible would mislead.
-		out.BlockedBy = "a new node with the same name is waiting to take over"
+		out.BlockedBy = replacementIsWaiting
 		out.Message = fmt.Sprintf("%s due for automatic replacement (--auto-replace, RONDO_AUTO_REPLACE): %s.", namesWithIsOrAre(out.Nodes), out.BlockedBy)
 		return out
 	}

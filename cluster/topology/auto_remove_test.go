@@ -396,3 +396,17 @@ func TestReplacementIsNotAdvisedToAddANode(t *testing.T) {
 		}
 	})
 }
+
+func TestLogAnnouncesAReplacement(t *testing.T) {
+	inRemovingWorld(t, 3, 4, func(t *testing.T, w *world) {
+		w.host(3).kill()
+		w.with(func() { w.host(4).node.Name = "n3" })
+		w.joins(4)
+		w.announces(1, "is due for automatic replacement")
+
+		var log string
+		w.with(func() { log = w.log.String() })
+		assert.Contains(t, log, "dead members will be replaced automatically")
+		assert.NotContains(t, log, "will not be removed automatically")
+	})
+}
