@@ -255,6 +255,7 @@ func testSettings(c *client) {
 	} {
 		c.refused(put(path, body, "Content-Type", "application/json"), "")
 	}
+	c.refused(put(path, `{"resolve":"linearizable"}`), `set "consistency":"linearizable"`)
 	c.want(413, put(path, strings.Repeat(" ", 1<<20+1)))
 	c.refused(put(path+"?x=1", "{}"), "unknown")
 	c.refused(put("/v1/buckets/a:b", "{}"), "may contain only")

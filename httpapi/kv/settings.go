@@ -148,7 +148,7 @@ func validateSettings(input api.Bucket) (request.Bucket, error) {
 // empty dw becomes request.Unset.
 func convertSettings(input api.Bucket) (request.Bucket, error) {
 	n, nErr := call.ParseInt("n", strconv.Itoa(input.N), 1, ring.MaxReplicas)
-	resolveErr := call.CheckOneOf("resolve", input.Resolve, "siblings", "lww", "merge")
+	resolveErr := checkResolve(input.Resolve)
 	r, rErr := parseLevel("r", string(input.R))
 	w, wErr := parseLevel("w", string(input.W))
 	ttl, ttlErr := parseTTL(input.TTL)
@@ -178,6 +178,15 @@ func convertSettings(input api.Bucket) (request.Bucket, error) {
 	dw, err := parseLevel("dw", string(input.DW))
 	settings.DW = dw
 	return settings, err
+}
+
+// checkResolve validates the setting resolve. Three of the four types of bucket are chosen with it, so
+// people try it for the fourth too.
+func checkResolve(resolve string) error {
+	if resolve == api.Linearizable {
+		return problem.Invalid(`resolve does not make a bucket linearizable: set "consistency":"linearizable" instead`)
+	}
+	return call.CheckOneOf("resolve", resolve, "siblings", "lww", "merge")
 }
 
 // parseTableSchema validates the schema of a DynamoDB table against the other settings, and returns it in
