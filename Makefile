@@ -71,6 +71,7 @@ GOLDEN = internal/test/golden/testdata/$(shell sed -n 's/^const Release = "\(.*\
 
 .PHONY: golden
 golden: ## record the formats and interfaces of a new release, which all later builds must keep
+	@if [[ $(notdir $(GOLDEN)) == *-* ]]; then echo "$(notdir $(GOLDEN)) is a prerelease, whose formats may still change: record the golden files with the final release" >&2; exit 1; fi
 	@if [ -e $(GOLDEN) ]; then echo "$(GOLDEN) exists: set Release in node/version.go first, or delete that directory if the release is not tagged yet" >&2; exit 1; fi
 	@output=$$(mktemp -d); trap 'rm -rf "$$output"' EXIT; \
 	GOLDEN_OUTPUT=$$output $(GO) test -count=1 -vet=off -run '^TestGolden' $$(git ls-files -co --exclude-standard '*golden_test.go' | xargs -n1 dirname | sort -u | sed 's|^|./|'); \
