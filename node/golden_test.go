@@ -42,7 +42,7 @@ func TestGoldenCluster(t *testing.T) {
 	if !t.Run("write", func(t *testing.T) { simulatedAPI(t, func(a *apiTest) { writeGoldenCluster(a, output) }) }) {
 		return
 	}
-	for _, release := range append(golden.Releases(t), golden.DevelopmentBuild(t), output) {
+	for _, release := range slices.Concat(golden.DevelopmentBuilds(t), golden.Releases(t), []string{output}) {
 		name := filepath.Base(release)
 		t.Run(name+"-directories", func(t *testing.T) { withGoldenFacts(t, release, checkGoldenDirectories) })
 		t.Run(name+"-backups", func(t *testing.T) { withGoldenFacts(t, release, checkGoldenBackups) })
@@ -73,6 +73,7 @@ type goldenFacts struct {
 	// The oldest files lack these.
 	HasTransaction   bool // it is committed, and still has locks on registers/from and registers/to
 	HasInheritedKeys bool // the third backups inherit keys from the second
+	HasKeptBackup    bool // the first backups are kept until goldenKeepUntil
 
 	dir string // of the release
 }
@@ -80,6 +81,7 @@ type goldenFacts struct {
 const (
 	goldenFillerKeys = 40
 	goldenHintedKeys = 8
+	goldenKeepUntil  = "2009-01-01T00:00:00Z"
 
 	// goldenItem has every type of DynamoDB. It expires in 2009.
 	goldenItem = `{"pk":{"S":"p"},"sk":{"N":"-2.5"},"tag":{"B":"AP8="},"until":{"N":"1230768000"},"yes":{"BOOL":true},"null":{"NULL":true},
@@ -398,6 +400,10 @@ func checkGoldenBackups(a *apiTest, facts *goldenFacts) {
 	}
 
 	a.do("cluster 1")
+	if facts.HasKeptBackup {
+		a.rondo(shell.ExitOK, "kept until "+goldenKeepUntil, "backup", "list", plain)
+		a.rondo(shell.ExitOK, "kept until "+goldenKeepUntil, "backup", "list", encrypted)
+	}
 	a.wantGoldenRestore(facts, plain)
 	a.target().wantGoldenRestore(facts, encrypted, "--identity", filepath.Join(dir, "key.txt"))
 

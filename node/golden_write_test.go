@@ -57,7 +57,8 @@ func writeGoldenCluster(a *apiTest, output string) {
 	a.do("start zone=b weight=2 n4", "wait 3s", "join n4")
 	a.want("settled", "ring of n1 n2 n3 n4")
 	a.want("collect", "within a minute")
-	w.backUpTwice("read all keys: there is no previous backup")
+	w.backUpTwice("read all keys: there is no previous backup", "--keep-until", goldenKeepUntil)
+	w.facts.HasKeptBackup = true
 	w.facts.FirstBackup = time.Now().Add(time.Second).UTC().Format(time.RFC3339)
 
 	// A restart moves the journal into a table.
@@ -206,9 +207,12 @@ func (w *goldenWriter) commitWithoutReleasingLocks() {
 }
 
 // backUpTwice makes a plain and an encrypted backup. Both must print wantOutput.
-func (w *goldenWriter) backUpTwice(wantOutput string) {
-	w.rondo(shell.ExitOK, wantOutput, "backup", filepath.Join(w.backups, "plain"), "--users")
-	w.rondo(shell.ExitOK, wantOutput, "backup", filepath.Join(w.backups, "encrypted"), "--users", "--encrypt-to", w.backupKey)
+func (w *goldenWriter) backUpTwice(wantOutput string, flags ...string) {
+	plain := []string{"backup", filepath.Join(w.backups, "plain"), "--users"}
+	w.rondo(shell.ExitOK, wantOutput, append(plain, flags...)...)
+
+	encrypted := []string{"backup", filepath.Join(w.backups, "encrypted"), "--users", "--encrypt-to", w.backupKey}
+	w.rondo(shell.ExitOK, wantOutput, append(encrypted, flags...)...)
 }
 
 // recordClientState records what clients may still hold when the cluster is upgraded.

@@ -7,7 +7,7 @@
 //	samples/*.txt   for each package, its encoded messages and records; see Check
 //	interfaces.txt  routes, fields, commands, flags, settings, metrics and exported Go names
 //
-// testdata/37241e53 has only the first three files; see DevelopmentBuild.
+// The directories that are named after a commit have only the first three files; see DevelopmentBuilds.
 //
 // "make golden" writes the directory of a new release. It runs the tests named TestGolden…, in the files
 // named golden_test.go, with the variable GOLDEN_OUTPUT set. The files of a release are never written
@@ -34,9 +34,14 @@ func Releases(t testing.TB) []string {
 	return dirs
 }
 
-// DevelopmentBuild returns the directory with the data directories and backups of commit 37241e53, which
-// every release must open. That commit's interfaces and peer protocol were never released.
-func DevelopmentBuild(t testing.TB) string { return filepath.Join(testdata(t), "37241e53") }
+// DevelopmentBuilds returns the directories with the data directories and backups of two commits before
+// the first release, which every release must open. Their interfaces and peer protocols were never released.
+func DevelopmentBuilds(t testing.TB) []string {
+	return []string{
+		filepath.Join(testdata(t), "37241e53"),
+		filepath.Join(testdata(t), "2d072167"),
+	}
+}
 
 func testdata(t testing.TB) string {
 	return filepath.Join(moduleRoot(t), "internal", "test", "golden", "testdata")
