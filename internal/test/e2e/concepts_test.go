@@ -4,11 +4,12 @@ package e2e
 
 import "testing"
 
-// The examples of the introductory pages print what their text blocks show.
+// The example of concepts.md causes no error, and those of api.md print what its text blocks show.
 func TestConceptsAndAPIPages(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
-	for _, page := range []string{"../../../docs/concepts.md", "../../../docs/api.md"} {
-		r.prints(allCode(t, page, "text"), r.bash("", allCode(t, page, "sh")))
-	}
+	r.prints("", r.bash("", allCode(t, "../../../docs/concepts.md", "sh")))
+
+	const apiPage = "../../../docs/api.md"
+	r.prints(allCode(t, apiPage, "text"), r.bash("", allCode(t, apiPage, "sh")))
 }
