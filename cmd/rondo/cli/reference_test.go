@@ -2,8 +2,11 @@ package cli
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -68,19 +71,16 @@ func referencePages() map[string]string {
 	var index strings.Builder
 	for _, group := range commandGroups(s) {
 		path := "commands/" + group.id + ".md"
-		page := "# Commands: " + group.title + "\n\n" + generatedNotice + "\n" + groupIntroduction
-		fmt.Fprintf(&index, "\n### [%s](%s)\n\n| command | description |\n| --- | --- |\n", group.title, path)
+		fmt.Fprintf(&index, "\n### [%s](%s)\n\n| command | description | subcommands |\n| --- | --- | --- |\n", group.title, path)
+		var commands []*cobra.Command
 		for _, topLevel := range group.commands {
 			root.AddCommand(topLevel) // so that it knows its path
-			for _, cmd := range runnableCommands(topLevel) {
-				anchor := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
-				fmt.Fprintf(&index, "| [`%s`](%s#%s) | %s |\n", cmd.CommandPath(), path, anchor, cmd.Short)
-				page += commandSection(cmd)
-			}
+			index.WriteString(indexRow(path, topLevel))
+			commands = append(commands, runnableCommands(topLevel)...)
 		}
-		pages[path] = page
+		pages[path] = groupPage(group.title, commands)
 	}
-	pages["commands.md"] = fmt.Sprintf(overviewPage, generatedNotice, root.Long, examplesBlock(root), index.String(), flagTable(root.PersistentFlags()))
+	pages["commands.md"] = fmt.Sprintf(overviewPage, generatedNotice, root.Long, examplesBlock(root), index.String(), flagTable(shell.DescribeFlags(root.PersistentFlags())))
 	return pages
 }
 
@@ -96,34 +96,132 @@ func runnableCommands(cmd *cobra.Command) []*cobra.Command {
 	return commands
 }
 
-func commandSection(cmd *cobra.Command) string {
-	section := fmt.Sprintf("\n## %s\n\n```text\n%s %s\n```\n\n%s\n", cmd.CommandPath(), cmd.Parent().CommandPath(), cmd.Use, cmd.Long)
-	if len(cmd.Aliases) > 0 {
-		section += "\nAliases: `" + strings.Join(cmd.Aliases, "`, `") + "`.\n"
+// indexRow returns the row of a top-level command in the overview. path is the command's page.
+func indexRow(path string, cmd *cobra.Command) string {
+	link := func(text string, target *cobra.Command) string {
+		anchor := strings.ReplaceAll(target.CommandPath(), " ", "-")
+		return fmt.Sprintf("[`%s`](%s#%s)", text, path, anchor)
+	}
+	var subcommands []string
+	for _, sub := range cmd.Commands() {
+		subcommands = append(subcommands, link(sub.Name(), sub))
+	}
+	return fmt.Sprintf("| %s | %s | %s |\n", link(cmd.CommandPath(), cmd), cmd.Short, strings.Join(subcommands, ", "))
+}
+
+func groupPage(title string, commands []*cobra.Command) string {
+	page := "# Commands: " + title + "\n\n" + generatedNotice + "\n" + groupIntroduction
+	shared := sharedFlags(commands)
+	for _, cmd := range commands {
+		page += commandSection(cmd, shared)
+	}
+	if len(shared) > 0 {
+		page += "\n## Shared flags\n\n" + flagTable(shared)
+	}
+	return page
+}
+
+// sharedFlags returns the flags that a page describes only once, because at least three of its
+// commands have them with the same description. A name refers to one row, so if it has several
+// descriptions, only the most common one is shared.
+func sharedFlags(commands []*cobra.Command) []shell.FlagDoc {
+	const minCommands = 3
+	uses := map[shell.FlagDoc]int{}
+	mostCommon := map[string]shell.FlagDoc{}
+	for _, cmd := range commands {
+		for _, flag := range commandFlags(cmd) {
+			uses[flag]++
+			name := flagName(flag)
+			if uses[flag] >= minCommands && uses[flag] > uses[mostCommon[name]] {
+				mostCommon[name] = flag
+			}
+		}
 	}
 
-	// The global flags are on the overview page, and the settings have a page of their own.
+	var shared []shell.FlagDoc
+	for _, name := range slices.Sorted(maps.Keys(mostCommon)) {
+		shared = append(shared, mostCommon[name])
+	}
+	return shared
+}
+
+// flagName returns the names of a flag without its argument, such as "-o, --output".
+func flagName(flag shell.FlagDoc) string {
+	return flagNames.FindString(flag.Syntax)
+}
+
+var flagNames = regexp.MustCompile(`^(-\w, )?--[\w-]+`)
+
+// commandFlags omits the global flags, which are on the overview page, and the settings, which have
+// a page of their own.
+func commandFlags(cmd *cobra.Command) []shell.FlagDoc {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SortFlags = false
 	flags.AddFlagSet(cmd.LocalFlags())
 	if cmd.Parent().HasParent() {
 		flags.AddFlagSet(cmd.Parent().PersistentFlags())
 	}
-	if flags.Lookup("config") != nil {
-		section += "\nEvery [setting](../settings.md) is also a flag of this command.\n"
+	if acceptsSettings(cmd) {
 		for _, setting := range node.Settings() {
 			flags.Lookup(setting.Name).Hidden = true
 		}
 	}
-	if flags.HasAvailableFlags() {
-		section += "\n" + flagTable(flags)
+	return shell.DescribeFlags(flags)
+}
+
+func acceptsSettings(cmd *cobra.Command) bool {
+	return cmd.LocalFlags().Lookup("config") != nil
+}
+
+// docsPath matches the path by which a help text refers to a page.
+var docsPath = regexp.MustCompile(`docs/([\w/-]+\.md)(#[\w-]+)?`)
+
+func commandSection(cmd *cobra.Command, shared []shell.FlagDoc) string {
+	section := "\n## " + cmd.CommandPath() + "\n"
+	hasArguments := cmd.Use != cmd.Name()
+	if hasArguments {
+		section += fmt.Sprintf("\n```text\n%s %s\n```\n", cmd.Parent().CommandPath(), cmd.Use)
+	}
+	section += "\n" + docsPath.ReplaceAllString(cmd.Long, "[$1$2](../$1$2)") + "\n"
+	if len(cmd.Aliases) > 0 {
+		section += "\nAliases: `" + strings.Join(cmd.Aliases, "`, `") + "`.\n"
+	}
+	if acceptsSettings(cmd) {
+		section += "\nEvery [setting](../settings.md) is also a flag of this command.\n"
+	}
+
+	var own []shell.FlagDoc
+	var sharedNames []string
+	for _, flag := range commandFlags(cmd) {
+		if slices.Contains(shared, flag) {
+			sharedNames = append(sharedNames, "`"+flagName(flag)+"`")
+		} else {
+			own = append(own, flag)
+		}
+	}
+	if len(own) > 0 {
+		section += "\n" + flagTable(own)
+	}
+	if len(sharedNames) > 0 {
+		section += "\n" + sharedFlagsParagraph(sharedNames)
 	}
 	return section + "\n" + examplesBlock(cmd)
 }
 
-func flagTable(flags *pflag.FlagSet) string {
+// sharedFlagsParagraph lists the shared flags of a command. internal/test/golden reads this list
+// and the tables, to check that no flag of a release is removed.
+func sharedFlagsParagraph(names []string) string {
+	const namesPerLine = 4 // fits into 100 columns
+	var lines []string
+	for chunk := range slices.Chunk(names, namesPerLine) {
+		lines = append(lines, strings.Join(chunk, ", "))
+	}
+	return "[Shared flags](#shared-flags): " + strings.Join(lines, ",\n") + ".\n"
+}
+
+func flagTable(flags []shell.FlagDoc) string {
 	table := "| flag | description |\n| --- | --- |\n"
-	for _, flag := range shell.DescribeFlags(flags) {
+	for _, flag := range flags {
 		usage := escapeCell(flag.Usage)
 		if flag.Default != "" {
 			usage += " (default: `" + flag.Default + "`)"
@@ -193,19 +291,11 @@ Durations are written like ´90s´, ´1h30m´, ´30d´ or ´2w´.
 
 ## Credentials
 
-Every command that connects to a node accepts credentials:
-
-| authenticate as | flags | environment variables |
-| --- | --- | --- |
-| ´admin´, with the cluster secret | ´--secret-file FILE´ | ´RONDO_SECRET_FILE´ |
-| a user | ´--user NAME --password-file FILE´ | ´RONDO_USER´ with ´RONDO_PASSWORD´ or ´RONDO_PASSWORD_FILE´ |
-
 There is no flag for the password itself, because other users of the machine can see command-line
-arguments. If the password is missing, the command prompts for it on the terminal.
+arguments.
 
-The cluster secret also lets the command verify the TLS certificates of the nodes. Without the
-secret, save the output of ´rondo ca´ to a file and pass it with ´--ca FILE´ or ´RONDO_CA´. With a
-secret or a CA certificate, an address without ´http://´ or ´https://´ defaults to HTTPS.
+With a cluster secret or a CA certificate, an address without ´http://´ or ´https://´ defaults to
+HTTPS.
 
 The password is sent to other machines only over HTTPS, unless you add ´--plain-http´.
 ´rondo verify´ also connects to the addresses that the nodes advertise. Those nodes receive the

@@ -35,6 +35,7 @@ func TestGoldenInterfaces(t *testing.T) {
 		"http GET /v1/kv/{bucket}/{key} 200 application/json .receipt.replied: integer",
 		`http error .code: "key_not_found"`,
 		"command rondo restore --dry-run",
+		"command rondo ring add --accept-loss",
 		"command rondo --node",
 		"setting secret-file",
 		"metric rondo_http_requests_total counter",
@@ -75,6 +76,8 @@ var (
 	settingRow  = regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|")
 	metricRow   = regexp.MustCompile("(?m)^\\| `(rondo_\\w+)` \\| (\\w+) \\|")
 	flagRow     = regexp.MustCompile("(?m)^\\| `(?:(-\\w), )?(--[\\w-]+)")
+	sharedFlags = regexp.MustCompile(`(?s)\n\[Shared flags\].*?\n\n`) // the paragraph of a command that lists them
+	sharedFlag  = regexp.MustCompile("`(?:(-\\w), )?(--[\\w-]+)`")
 	testCommand = regexp.MustCompile(`^rondo (dev|bench|verify)\b`) // these are not stable
 )
 
@@ -91,7 +94,7 @@ func (s items) addCommands(t *testing.T, docs string) {
 	for _, page := range pages {
 		for _, section := range strings.Split(string(ReadFile(t, page)), "\n## ")[1:] {
 			command, text, _ := strings.Cut(section, "\n")
-			if !testCommand.MatchString(command) {
+			if strings.HasPrefix(command, "rondo ") && !testCommand.MatchString(command) {
 				s.addFlags(command, text)
 			}
 		}
@@ -100,7 +103,9 @@ func (s items) addCommands(t *testing.T, docs string) {
 
 func (s items) addFlags(command, text string) {
 	s.add("command %s", command)
-	for _, match := range flagRow.FindAllStringSubmatch(text, -1) {
+	ownFlags := flagRow.FindAllStringSubmatch(text, -1)
+	listedFlags := sharedFlag.FindAllStringSubmatch(sharedFlags.FindString(text), -1)
+	for _, match := range slices.Concat(ownFlags, listedFlags) {
 		s.add("command %s %s", command, match[2])
 		if match[1] != "" {
 			s.add("command %s %s", command, match[1])
