@@ -21,17 +21,12 @@ that all nodes have served in the last five to ten minutes:
     w=one   acknowledge a write once one replica has it
     dw=0    acknowledge a write without waiting for a disk
 
-For each, the command gives the median latency saved, the share of reads that
-would have been stale and by how long, the node failures that requests would
-survive, and the number of samples. It changes nothing, and ends with the
-commands that apply the choices. Without BUCKET, it shows only the figures, for
-the ten busiest buckets.
+The command changes nothing, and ends with the commands that apply the choices.
+Without BUCKET, it shows only the figures, for the ten busiest buckets.
 
-The figures are estimates, and describe the recent past: a cluster that was
-healthy says nothing about reads during a failure. w=one and dw=0 risk losing
-writes, which has no rate.
+It requires permission to read the whole bucket, or to observe the cluster.
 
-It requires permission to read the whole bucket, or to observe the cluster.`
+See docs/operations/consistency-levels.md.`
 
 const adviseExamples = `  rondo advise
   rondo advise carts

@@ -18,21 +18,11 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-const bucketsHelp = `Show and change the settings of buckets:
+const bucketsHelp = `Show and change the settings of buckets.
 
-    n            replication factor: replicas of each key in each region
-    r, w, dw     default consistency levels: replicas that must respond to a
-                 read, acknowledge a write, and fsync a write
-    resolve      conflict resolution: siblings (keep all concurrent versions),
-                 lww (last write wins), or merge (merge JSON objects; must be
-                 set before the first write)
-    ttl          default time to live of values
-    sloppy       sloppy quorum: fallback replicas count for owners that are down
-    group        delimiter of key groups, which are stored together and sorted
-    index        secondary indexes on JSON fields
-    consistency  linearizable, to allow conditional writes
+Buckets are created on first write, with the default settings.
 
-Buckets are created on first write, with the default settings.`
+See docs/api/buckets.md.`
 
 const bucketsExamples = `  rondo buckets
   rondo buckets set sessions --resolve lww --w one --ttl 24h
@@ -169,19 +159,10 @@ func newBucketGetCommand(s *shell.Session) *cobra.Command {
 }
 
 const bucketSetHelp = `Change the settings of a bucket. Settings that you do not specify keep their
-values. A change reaches every live node within two seconds. n, group and
-consistency cannot be changed once the bucket has held a key, unless you drop it.
+values. --n, --group, --resolve merge and --consistency linearizable cannot be
+changed once the bucket has held a key, unless you drop it.
 
---index defines a secondary index on JSON fields, which "rondo list --by"
-queries.
-
---consistency one, local, quorum, each or all sets both r and w. With several
-regions, requests at the level local do not wait for another region, except for
-writes that are sent to a read replica.
-
-With --consistency linearizable, every read and write of a key takes effect
-atomically, and writes can be conditional (compare-and-set). Use it for locks,
-unique names and exact counters.`
+See docs/api/buckets.md.`
 
 const bucketSetExamples = `  rondo buckets set sessions --resolve lww --w one --dw 0
   rondo buckets set sessions --ttl 24h
@@ -328,12 +309,9 @@ func newBucketResetCommand(s *shell.Session) *cobra.Command {
 const bucketDropHelp = `Remove a bucket with all its keys and settings. This cannot be undone. The name
 can be used again immediately, with any settings.
 
-The command takes the same time for a bucket of any size, because each node
-deletes its replicas in the background. It works even if a minority of each
-partition's replicas is down; those nodes delete their replicas when they
-return. To delete the keys but keep the settings, use "rondo empty".
+To delete the keys but keep the settings, use "rondo empty".
 
-The command asks for confirmation; in scripts, use --yes.`
+See docs/api/buckets.md#dropping-a-bucket.`
 
 const bucketDropExamples = `  rondo buckets drop sessions
   rondo buckets drop test-run-17 --yes`

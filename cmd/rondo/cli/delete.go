@@ -8,11 +8,11 @@ import (
 )
 
 const deleteHelp = `Delete one or more keys. Deleting a key that does not exist is not an error.
-With --context-file, only the versions that the context covers are deleted, so a
-concurrent write survives.
 
 Several keys are deleted in batches. To delete all keys with a prefix, use
-"rondo empty".`
+"rondo empty".
+
+See docs/api/consistency.md#contexts-and-siblings.`
 
 const deleteExamples = `  rondo delete carts alice
   rondo delete carts alice bob

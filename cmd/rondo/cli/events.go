@@ -20,8 +20,7 @@ const eventsHelp = `Show the cluster's event log, oldest first: nodes going down
 failed requests, ring changes, data corruption, full disks, and operator
 actions. "!" marks a problem, and "+" its resolution.
 
-Every node keeps its last 1,000 events on disk. The output merges the events of
-all nodes.`
+See docs/operations/monitoring.md#event-log-and-metrics-history.`
 
 const eventsExamples = `  rondo events --span 24h`
 

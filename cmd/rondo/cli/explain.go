@@ -18,15 +18,13 @@ import (
 
 const explainHelp = `Query every replica of a key directly and show the responses side by side. Equal
 digests mean that the stored objects are identical. The output includes expired
-values that have not been garbage collected yet. If a transaction has locked the
-key, the command shows the lock and does not wait for it.
+values that have not been garbage collected yet.
 
 Up to two further nodes always appear as fallback replicas. They normally have
 nothing, but may hold a hint for an owner that was down, or data from an earlier
 ring.
 
-The command does not trigger read repair; "rondo get" does. It requires read
-access to the key.`
+The command requires read access to the key.`
 
 const explainExamples = `  rondo explain carts alice
   rondo explain carts alice -o json | jq '.replicas[] | [.role, .digest]'`

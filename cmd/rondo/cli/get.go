@@ -24,16 +24,16 @@ leave several versions (siblings), which a terminal shows as a table, newest
 first. If the output is a file or a pipe, or with -o raw, the command prints
 nothing and exits with 1, so that a script never mistakes one sibling for the
 whole value. To resolve siblings, merge them and put the result with the same
---context-file. That replaces exactly the versions that you read.
+--context-file.
 
-With --context-file, the result is at least as new as the context in the file,
-so you read your own writes even with --r 1. The new context is saved in the
-file. If the key does not exist, the saved context covers no versions, so a
-write with it replaces nothing.
+If the key does not exist, the context that --context-file saves covers no
+versions, so a write with it replaces nothing.
 
 If you pass several keys, they are read in batches and printed as a table, or as
 one line per key with -o json. The exit code is 3 if any of them does not
-exist.`
+exist.
+
+See docs/api/consistency.md.`
 
 const getExamples = `  rondo get carts alice
   rondo get carts alice bob carol

@@ -13,12 +13,11 @@ import (
 )
 
 const hintsHelp = `Show the hints that a node stores for nodes that were down (hinted handoff).
-Each hint is a key that the other node is missing. It is delivered when that
-node is back, and then deleted. When the hint limit is reached, hints are
-dropped and anti-entropy compares the whole partition instead; such a partition
-is shown as "divergent".
+Each hint is a key that the other node is missing. When the hint limit is
+reached, hints are dropped and anti-entropy compares the whole partition
+instead; such a partition is shown as "divergent".
 
-The command queries one node, or every node with --all.`
+See docs/operations/repair.md#hinted-handoff.`
 
 const hintsExamples = `  rondo hints
   rondo hints --all

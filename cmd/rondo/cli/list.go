@@ -17,20 +17,13 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-const listHelp = `List the keys of a bucket in ring order, which is not alphabetical. A key that
-exists throughout the listing appears exactly once.
+const listHelp = `List the keys of a bucket in ring order, which is not alphabetical.
 
 The output has one key per line. A key that is not printable appears as a quoted
 Go string, or as base64 with -o json. -o raw prints the raw bytes of each key,
 followed by a newline. -o json prints one response per page of up to 1,000 keys.
 
-In a bucket with key groups, the keys of one group are sorted. To list a group,
-give a --prefix that contains the delimiter; --from, --to and --reverse then
-select a range in it.
-
-In a bucket with a secondary index, --by finds keys by fields of their JSON
-values, sorted by those fields. --is matches the first field, and --from and
---to set a range on the next field.`
+For sorted results, see docs/api/listing.md and docs/api/indexes.md.`
 
 const listExamples = `  rondo list carts
   rondo list carts --prefix al --values

@@ -12,19 +12,12 @@ import (
 
 const patchHelp = `Update fields of a JSON object in a bucket with --resolve merge. The patch is a
 JSON merge patch (RFC 7396): each field in it replaces that field of the object,
-and null removes a field. {"$add": 1} increments a number. Concurrent updates of
-different fields are all kept, and no increment is lost.
+and null removes a field. {"$add": 1} increments a number.
 
-With --return-value, the command prints the updated object in place of a
-summary. With -o json, the object is part of the response.
+In linearizable buckets, "$min" and "$max" next to "$add" limit the result: if
+it would be outside them, nothing is written and the exit code is 5.
 
-With --ttl, the object expires that long from now. The patch {} changes only the
-TTL.
-
-In linearizable buckets, --once attaches an idempotency key, so that the patch
-is applied exactly once even if it has to be retried. --if-absent and --if-match
-work as in "rondo put". "$min" and "$max" next to "$add" limit the result: if it
-would be outside them, nothing is written and the exit code is 5.`
+See docs/api/patch.md.`
 
 const patchExamples = `  rondo buckets set pages --resolve merge
   rondo patch pages home '{"visits":{"$add":1},"theme":"dark","draft":null}'

@@ -23,19 +23,12 @@ Without a context, the write is blind: it replaces all existing versions. With
 --context-file, it replaces exactly the versions that you read with "rondo get
 --context-file", and a concurrent write is kept as a sibling. If the context
 file is empty or missing, nothing is written, because the command that should
-have filled it probably failed. With --add-sibling, the write replaces nothing
-and always becomes a sibling.
+have filled it probably failed.
 
-With --ttl, the value expires, and the key then reads as deleted.
+In linearizable buckets, writes can be conditional. If the condition fails,
+nothing is written and the exit code is 5.
 
-With --sloppy, the write uses a sloppy quorum and succeeds as long as one owner
-of the key is up. Fallback replicas store it for the owners that are down, and
-hand it off when they return. Until then, a read without --sloppy may miss it.
-
-In linearizable buckets, writes can be conditional. --if-absent writes only if
-the key does not exist. --if-match writes only if the key still has the revision
-that an earlier write printed with -o raw, and "--if-match exists" only if it
-exists. If the condition fails, nothing is written and the exit code is 5.`
+See docs/api/consistency.md.`
 
 const putExamples = `  rondo put carts alice '{"items":["tea"]}'
   rondo put photos cat.jpg @cat.jpg --content-type image/jpeg

@@ -14,8 +14,9 @@ import (
 
 const readOnlyHelp = `Show whether the cluster is in read-only mode, or turn that mode on or off. In
 read-only mode, all nodes reject client writes and changes to bucket settings.
-An admin can still restore a backup.
-Users and the ring can still be changed.`
+Users and the ring can still be changed.
+
+See docs/api/cluster.md#read-only-mode.`
 
 const readOnlyExamples = `  rondo read-only
   rondo read-only on --reason 'maintenance until 10:00 UTC'

@@ -19,12 +19,13 @@ does this automatically, within seconds if the nodes are up. Use this command to
 repair immediately, or to see the result.
 
 The node repairs all partitions that it owns, or the one given by --partition.
-With --all, every node does so in turn. In a cluster of three nodes with three
-replicas, each node owns all partitions. Ctrl-C stops the repair; completed work
+With --all, every node does so in turn. Ctrl-C stops the repair; completed work
 is kept.
 
 The exit code is 0 if all replicas are in sync at the end, and 1 otherwise, for
-example if a node did not respond.`
+example if a node did not respond.
+
+See docs/operations/repair.md.`
 
 const repairExamples = `  rondo repair
   rondo repair --all

@@ -17,11 +17,12 @@ import (
 
 const safeToStopHelp = `Check whether a node, given by name or ID, can be stopped now: every quorum is
 still available without it, and no pending repair depends on this node alone.
-Without an argument, the command checks the node given by --node. For rolling
-restarts, --wait blocks until the node can be stopped.
+Without an argument, the command checks the node given by --node.
 
 The exit code is 0 if the node can be stopped, 1 if not, and 4 if --timeout
-expired.`
+expired.
+
+See docs/operations/upgrades.md#rolling-restart.`
 
 const safeToStopExamples = `  rondo safe-to-stop n1
   for n in n1 n2 n3; do rondo safe-to-stop $n --wait && ssh $n systemctl restart rondo; done`

@@ -24,19 +24,9 @@ with quorum reads and writes. Further lines report warnings, which do not
 affect the exit code, a ring change in progress and the nodes that it waits
 for, nodes that are much slower than the others, and read-only mode.
 
-A second table shows the repair status of the queried node, or of every node
-with --all: when all its partitions were last known to be in sync with all
-replicas; how many have not been in sync since it started; how many are
-recovering from data loss and do not count in read quorums; and its pending
-hints and tombstones. --partitions shows the sync status of each partition.
-
-While there are requests, a third table shows for each node and region how far
-it has lagged behind writes in the last ten seconds, and which share of the
-reads through it were stale at r=one, or would have been. See "rondo advise".
-
-With --watch, the output is updated until Ctrl-C. A terminal is updated in place
-and also shows client traffic and recent events. Other outputs get a new line
-whenever the summary changes.
+While there are requests, a table shows for each node and region how far it has
+lagged behind writes in the last ten seconds, and which share of the reads
+through it were stale at r=one, or would have been. See "rondo advise".
 
 Exit codes:
 
@@ -44,7 +34,9 @@ Exit codes:
     1  degraded: a node is down, is catching up, has lost data or has a
        full disk, but every key has its quorums
     2  some keys have no quorum, or no ring has formed
-    4  no node responds`
+    4  no node responds
+
+See docs/operations/monitoring.md.`
 
 const statusExamples = `  rondo status
   rondo status --watch

@@ -11,10 +11,7 @@ import (
 const tombstonesHelp = `Show the tombstones and expired values that await garbage collection on one
 node, or on every node with --all.
 
-Tombstones and expired values are kept until all replicas of the key are known
-to be in sync; removing them earlier could resurrect deleted data. All replicas
-and all members of the ring must take part, so a node that is down blocks
-garbage collection. The command shows which node that is.`
+See docs/operations/repair.md#tombstones-are-not-collected.`
 
 const tombstonesExamples = `  rondo tombstones
   rondo tombstones --all

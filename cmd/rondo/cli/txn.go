@@ -17,17 +17,14 @@ const txnHelp = `Read, check and write up to 100 keys in one strictly serializab
 Either all writes are applied, or none. The buckets must be linearizable.
 
 The operations are a JSON array, as for POST /v1/txn: the argument, the contents
-of a file (@FILE), or standard input. Each has a "bucket", and one of "get",
-"check", "put", "patch" and "delete" with its key. A put or patch has a "value",
-and may have a "ttl".
+of a file (@FILE), or standard input.
 
-"context" is a condition: the revision that the key must still have, "exists",
-or "none" if it must not exist. "$min" and "$max" limit the result of an "$add".
 If a condition or a bound fails, nothing is written and the exit code is 5.
-Errors number the operations from 0.
 
 The command retries with an idempotency key, so the transaction is applied at
-most once. The table shortens long values; -o json prints them in full.`
+most once. The table shortens long values; -o json prints them in full.
+
+For the operations and their conditions, see docs/api/transactions.md.`
 
 const txnExamples = `  rondo txn '[{"bucket":"stock","get":"tea"},{"bucket":"orders","get":"17"}]'
   rondo txn '[{"bucket":"orders","put":"17","value":["tea"],"context":"none"},

@@ -20,15 +20,12 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-const userHelp = `Manage users and their permissions. Create one user for each application and
-each person. The cluster generates the password, and grants define what the user
-may do.
-
-A change requires a majority of the members. When the command returns, the
-change is in effect on every reachable node, and the command lists the others.
+const userHelp = `Manage users and their permissions.
 
 These commands require admin access: use --secret-file, or a user with the admin
-grant.`
+grant.
+
+See docs/operations/authentication.md.`
 
 const userExamples = `  rondo user
   rondo user add alice --write carts --read orders/eu/
@@ -163,9 +160,7 @@ const userAddHelp = `Create a user, and print the generated password or save it 
 password cannot be displayed again. The access key for DynamoDB's API is shown on
 a terminal and with -o json; "rondo user access-key" prints it at any time.
 
---write includes --read. A grant with a prefix, such as orders/eu/, covers only
-the keys that start with it. Prefixes do not support wildcards. Repeat the flag
-for each bucket or prefix.`
+See docs/api/users.md#grants.`
 
 const userAddExamples = `  rondo user add shop --write carts --read prices --save shop.password
   rondo user add prometheus --observe
@@ -308,9 +303,9 @@ func noteReplacedGrants(s *shell.Session, before, after []string) {
 	}
 }
 
-const userPasswordHelp = `Generate a new password for a user and print it. With --keep, the old password
-remains valid for a grace period, so that you can update applications one by
-one. Only one old password is valid at a time.`
+const userPasswordHelp = `Generate a new password for a user and print it.
+
+See docs/operations/authentication.md#rotate-a-password.`
 
 const userPasswordExamples = `  rondo user password shop --keep 24h --save shop.password`
 

@@ -13,10 +13,11 @@ import (
 
 const watchHelp = `Print the keys of a bucket, or those that start with PREFIX, and then print each
 key again when it changes, until Ctrl-C. Several changes of a key may be
-coalesced, but the latest state is always delivered, even while nodes fail. With
---consistency local, only the node's own region has to be available.
+coalesced, but the latest state is always delivered, even while nodes fail.
 
--o json prints one document per line. A deleted or expired key has no values.`
+-o json prints one document per line. A deleted or expired key has no values.
+
+See docs/api/watch.md.`
 
 const watchExamples = `  rondo watch flags
   rondo watch messages room42/

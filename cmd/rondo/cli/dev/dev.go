@@ -53,16 +53,13 @@ func (o *options) httpHost() string {
 	return "127.0.0.1"
 }
 
-const devHelp = `Run a local cluster on loopback ports, with one process per node. The command
-prints example curl commands and the address of a web console in which you can
-freeze and kill nodes. Ctrl-C shuts the cluster down. Without --data, data and
-logs go to a temporary directory that is removed on exit.
+const devHelp = `Run a local cluster on loopback ports, with one process per node. Ctrl-C shuts
+the cluster down.
 
-Inject faults from the console or with --chaos. If you kill a node process
+Inject faults from the web console or with --chaos. If you kill a node process
 yourself, that counts as a crash, and the whole cluster stops.
 
-With --secure, the cluster requires TLS and authentication. The cluster secret
-is in the file "secret" in the data directory.
+With --secure, the cluster secret is in the file "secret" in the data directory.
 
 Backups go to "backups" in the data directory, so POST /v1/backups and the
 console's Backups page work at once. To restore into a later cluster, give both
@@ -79,11 +76,10 @@ With --expose, the HTTP ports and the console listen on all network interfaces.
 Unless you add --secure, anyone who can reach them has full access. The
 container image sets RONDO_DEV_EXPOSE=true, so that "docker run -p" works.
 
-With --regions, the cluster has two or three regions with --nodes nodes each.
-NAME:replica makes a region a read replica. Traffic between regions passes
-through a simulated link with a round-trip time of --region-delay, at most
-300ms. Cutting the link in the console partitions every region from the others.
---chaos also cuts it, and --verify uses the consistency level local.
+With --regions, traffic between regions passes through a simulated link with a
+round-trip time of --region-delay, at most 300ms. Cutting the link in the
+console partitions every region from the others. --chaos also cuts it, and
+--verify uses the consistency level local.
 
 With --chaos, nodes are killed (kill -9), frozen or shut down, and come back
 after a while. "gentle" affects one node at a time, so requests succeed through

@@ -13,12 +13,9 @@ import (
 
 const ringCancelHelp = `Cancel the ring change in progress. The previous owners take over again
 immediately. No writes are lost, and replicas that are no longer needed are
-deleted.
+deleted.`
 
-The command asks for confirmation; in scripts, use --yes.`
-
-const ringCancelExamples = `  rondo ring cancel
-  rondo ring cancel --yes -o json`
+const ringCancelExamples = `  rondo ring cancel`
 
 func newCancelCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{

@@ -16,11 +16,9 @@ import (
 )
 
 const ringLimitHelp = `Limit how many bytes per second each node receives during ring changes. The
-limit takes effect immediately and persists across restarts. Without a limit,
-nodes throttle transfers automatically when client requests slow down.
+limit takes effect immediately and persists across restarts.
 
-The command lists the nodes that do not respond. They adopt the limit when they
-are back.`
+See docs/operations/scaling.md#throttle-rebalancing.`
 
 const ringLimitExamples = `  rondo ring limit 32MiB
   rondo ring limit none`

@@ -11,19 +11,12 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-// ringChangeHelp ends the help text of each "rondo ring" subcommand that starts a change.
-const ringChangeHelp = `
-
-The command shows the plan and asks for confirmation; in scripts, use --yes.
-
-Reads and writes continue during the change, and no writes are lost. Follow its
-progress with "rondo ring status --watch". Until it is complete, "rondo ring
-cancel" reverts it. Only one ring change runs at a time.`
-
 const ringAddHelp = `Add nodes to the ring, by name or ID. The nodes must be running and appear in
-"rondo status"; --wait waits up to a minute for that. Each node gets its share
-of the partitions, and as few partitions as possible move. Adding several nodes
-at once moves less data than adding them one by one.` + ringChangeHelp
+"rondo status". Each node gets its share of the partitions, and as few
+partitions as possible move. Adding several nodes at once moves less data than
+adding them one by one.
+
+See docs/operations/scaling.md.`
 
 const ringAddExamples = `  rondo ring add n4 --dry-run
   rondo ring add n4 n5 n6 --yes --wait`
@@ -43,7 +36,9 @@ func newAddCommand(s *shell.Session) *cobra.Command {
 
 const ringRemoveHelp = `Remove members from the ring, by name or ID. A live member first hands off its
 data. The change does not wait for a dead member: its data is copied from the
-remaining replicas.` + ringChangeHelp
+remaining replicas.
+
+See docs/operations/scaling.md.`
 
 const ringRemoveExamples = `  rondo ring remove n2 --dry-run
   rondo ring remove n2 --yes --wait`
@@ -63,7 +58,9 @@ func newRemoveCommand(s *shell.Session) *cobra.Command {
 
 const ringReplaceHelp = `Replace a member with a new node, by name or ID. The new node gets the
 partitions of the old one, and no other partitions move. The old node may be
-alive or permanently dead. Several members can be replaced in one change.` + ringChangeHelp
+alive or permanently dead. Several members can be replaced in one change.
+
+See docs/operations/replacing-nodes.md.`
 
 const ringReplaceExamples = `  rondo ring replace n2 n5 --dry-run
   rondo ring replace n2 n5 --yes --wait
@@ -90,13 +87,13 @@ func newReplaceCommand(s *shell.Session) *cobra.Command {
 }
 
 const ringRebuildHelp = `Rebuild the cluster in place after half or more of its members have permanently
-lost their data. One surviving member is enough. If the members are only down,
-bring them back instead.
+lost their data. If the members are only down, bring them back instead.
 
-First start an empty node under the name of each lost member. The new nodes copy
-the data of the survivors. Writes and deletes that only the lost members had are
-lost, and a lost member that returns is fenced. A rebuild needs --accept-loss,
-and cannot be cancelled.`
+First start an empty node under the name of each lost member. Writes and deletes
+that only the lost members had are lost, and a lost member that returns is
+fenced. A rebuild needs --accept-loss, and cannot be cancelled.
+
+See docs/operations/data-recovery.md#recover-from-the-loss-of-a-majority.`
 
 const ringRebuildExamples = `  rondo ring rebuild --dry-run
   rondo ring rebuild --accept-loss --wait`
@@ -117,8 +114,9 @@ func newRebuildCommand(s *shell.Session) *cobra.Command {
 }
 
 const ringSetHelp = `Change the weight or zone of a member, by name or ID. A node with weight 2 owns
-twice as many partitions as one with weight 1. The replicas of a key are spread
-over zones, but no zone gets more than twice its share.` + ringChangeHelp
+twice as many partitions as one with weight 1.
+
+See docs/operations/scaling.md.`
 
 const ringSetExamples = `  rondo ring set n1 --weight 2 --dry-run
   rondo ring set n3 --zone b`

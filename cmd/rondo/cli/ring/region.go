@@ -14,20 +14,18 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-const regionHelp = `List, add, remove and promote regions. A region is a group of nodes with the
-same --region setting, and stores n replicas of every key. A primary region
-accepts writes. A read replica serves local reads and forwards writes to a
-primary region.
+const regionHelp = `List, add, remove and promote regions.
 
 Changes to regions are ring changes: they show a plan and ask for confirmation,
-and "rondo ring status" shows their progress.`
+and "rondo ring status" shows their progress.
+
+See docs/operations/multi-region.md.`
 
 const regionExamples = `  rondo region
   rondo region add us --role replica --dry-run
   rondo region promote us`
 
-const regionListHelp = `List the regions with their roles, live nodes and replication lag. Regions that
-have running nodes but have not been added are listed below the table.
+const regionListHelp = `List the regions with their roles, live nodes and replication lag.
 
 If the queried node is fenced, the command reports that instead, and exits with
 4.`
@@ -124,8 +122,10 @@ start the nodes with --region NAME and --join, and wait until "rondo region"
 counts all of them.
 
 With a second primary region, requests at the level quorum and all requests to
-linearizable buckets wait for another region. The plan lists the affected
-buckets. A read replica adds no latency to any request.`
+linearizable buckets wait for another region. A read replica adds no latency to
+any request.
+
+See docs/operations/multi-region.md.`
 
 const regionAddExamples = `  rondo region add us --dry-run
   rondo region add us --role replica --yes --wait`
@@ -196,10 +196,12 @@ run on a node of the surviving region; if --node lists several nodes, the
 command picks a suitable one. Members that do not respond, and regions without a
 responding majority, are fenced permanently and can rejoin only with empty data
 directories. Acknowledged writes that only they store are lost; a warning shows
-how old those writes may be. The other regions keep their roles.
+how old those writes may be.
 
 A forced failover cannot be cancelled. Never use it for a drill on a production
-cluster.`
+cluster.
+
+See docs/operations/failover.md.`
 
 const regionPromoteExamples = `  rondo region promote us --wait
   rondo region promote us --force --dry-run --node us1

@@ -18,10 +18,11 @@ import (
 
 const ringHelp = `Show how many partitions each node owns, by position in the preference list:
 "#1" counts the partitions for which the node is the first owner in its region,
-and so on. With --partitions, list the owners of every partition in preference
-order and, during a ring change, its future owners.
+and so on.
 
-The subcommands change the ring while the cluster continues to serve requests.`
+The subcommands change the ring while the cluster continues to serve requests.
+
+See docs/operations/scaling.md.`
 
 const ringExamples = `  rondo ring
   rondo ring --partitions | grep -w n2

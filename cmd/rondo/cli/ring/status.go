@@ -15,10 +15,7 @@ import (
 )
 
 const ringStatusHelp = `Show the ring change in progress: each node's progress and transfer rate, the
-remaining work, and the nodes that the change is waiting for.
-
-With --watch, the output is updated until the ring is stable: in place on a
-terminal, otherwise with a new line every 2 seconds.`
+remaining work, and the nodes that the change is waiting for.`
 
 const ringStatusExamples = `  rondo ring status
   rondo ring status --watch

@@ -59,7 +59,7 @@ func NewConfigCommand(s *shell.Session) *cobra.Command {
 		Use:     "config",
 		Short:   "Show the configuration of a node",
 		Long:    configHelp,
-		Example: configPrintExamples,
+		Example: "  rondo config print",
 		// Cobra checks the arguments only of a command that can run.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

@@ -29,13 +29,8 @@ const DrainTime = 10 * time.Second
 // crashes.
 const ExitInvalidSetting = 78
 
-const serveHelp = `Run a node until it receives SIGTERM or Ctrl-C. It then shuts down gracefully:
-it stops accepting requests, finishes those in flight, notifies the other nodes,
-flushes its data, and exits with 0 within 10 seconds.
-
-After SIGTERM, the node first keeps serving for --drain-delay while /readyz
-returns 503, so that load balancers can remove it. A second signal skips that
-delay. SIGHUP is ignored.
+const serveHelp = `Run a node until it receives SIGTERM or Ctrl-C. It then shuts down gracefully,
+and exits with 0.
 
 Every flag can also be set as an environment variable (--http is RONDO_HTTP) or
 as a key in the TOML file given by --config. Flags override the environment,
@@ -43,7 +38,10 @@ which overrides the file. "rondo config print" shows the effective values and
 their sources.
 
 The exit code is 78 if a setting is invalid, so that restarting would not help.
-Under systemd, the node supports Type=notify.`
+Under systemd, the node supports Type=notify.
+
+See docs/operations/cluster-setup.md and
+docs/operations/upgrades.md#graceful-shutdown.`
 
 const serveExamples = `  # a single node
   rondo serve --data ./data

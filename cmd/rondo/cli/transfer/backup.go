@@ -39,60 +39,30 @@ func (o *backupOptions) validate() error {
 const backupHelp = `Back up all buckets and their settings to a directory or to S3 while the cluster
 is running. The backup can be restored to any cluster.
 
-Backups are incremental. The command normally reads only the keys that may have
-changed since the last backup in that location, and reads them with r=each. A
-backup is not a point-in-time snapshot: it contains each key as it was at some
-time while the backup ran, and "rondo backup list" shows that interval. The ring
-is not included.
-
-With --consistent, the cluster refuses writes to linearizable buckets until
-their keys have been read. The backup fails unless every node confirms that, or
-if it takes longer than --max-pause. If the command is killed, writes resume
-within 15 seconds.
-
-To exclude the keys of a bucket, run "rondo buckets set BUCKET --backup=false".
+A backup is not a point-in-time snapshot: it contains each key as it was at some
+time while the backup ran, and "rondo backup list" shows that interval.
 
 To have the cluster back itself up instead, see "rondo job".
 
-With several regions, r=each includes the local writes of all regions, so it
-fails while a primary region is down. In that case use --consistency local, and
-add --salvage if linearizable buckets have lost their majority. Such a backup
-may miss acknowledged writes: "rondo status" does not count it, and "rondo
-backup list" and "rondo restore" print a warning.
+While a primary region is down, use --consistency local, and add --salvage if
+linearizable buckets have lost their majority. Such a backup may miss
+acknowledged writes: "rondo status" does not count it, and "rondo backup list"
+and "rondo restore" print a warning.
 
-URL is a directory (/dir, ./dir or file:///dir) or s3://bucket/path. Unrelated
-files in that location are not touched. A backup with a corrupt manifest is
-skipped with a warning. A manifest that cannot be read, for example because of
-its permissions, stops the command.
+URL is a directory (/dir, ./dir or file:///dir) or s3://bucket/path.
 
-A location belongs to the cluster that backs up there. Any other cluster, even a
-clone or a recreated one, is refused unless it takes the location over with
---force. The backups of other clusters are never pruned.
-
-Each run verifies a share of the older files, warns about damage, and replaces
-the damaged files that it needs. A failed or interrupted run never damages older
-backups, and removes the files that it has written. If it is killed, a later run
-removes them.
+A failed or interrupted run never damages older backups, and removes the files
+that it has written.
 
 With --keep, backups that no retention rule selects are removed, both before and
-after the new one is written. That spares the newest two, those of the last 48
-hours, and those that are being restored or are kept until a date. Within a
-period, a backup that needs no warning is kept instead of a newer one that may
-miss writes or hold part of a transaction.
+after the new one is written. Within a period, a backup that needs no warning is
+kept instead of a newer one that may miss writes or hold part of a transaction.
 
 The user needs read access to all buckets: rondo user add backup --read '*'.
-With --users, the backup includes the users and their password hashes, which
-requires an admin.
 
-Without --encrypt-to, anyone who can read the files can read all keys. With it,
-keys, values and users are encrypted to a public key from age-keygen, and only a
-restore needs the private key. Bucket names, bucket settings, sizes and times
-are not encrypted.
+Without --encrypt-to, anyone who can read the files can read all keys.
 
-S3 credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, from
-~/.aws/credentials, or from the instance role. Set the region with AWS_REGION.
-For other S3-compatible servers, set AWS_ENDPOINT_URL and, if needed,
-AWS_CA_BUNDLE. Failed and stalled requests are retried.`
+For S3 credentials, retention and encryption, see docs/operations/backup.md.`
 
 const consistentUsage = "pause writes to linearizable buckets while they are read, so that the backup holds no partial transaction; requires admin access"
 

@@ -17,10 +17,8 @@ import (
 )
 
 const backupListHelp = `List the backups in a directory or in S3, oldest first, with their completion
-time, duration and contents. STORED is the total size of the files that
-a backup needs; backups share unchanged files. The completion time is the ID of
-a backup. NOTES says if it is kept until a date, or if a later backup has found
-it damaged.
+time, duration and contents. STORED is the total size of the files that a backup
+needs; backups share unchanged files. The completion time is the ID of a backup.
 
 Without a URL, a node lists the location in its --backup-to setting, and also
 marks the backups of other clusters. With a URL, no node is contacted.`
@@ -117,10 +115,9 @@ func backupNotes(b api.Backup) string {
 }
 
 const backupVerifyHelp = `Read every file of every backup and verify its checksum. No node is contacted,
-and nothing is recorded. Regular backups find damage too, but take up to a week.
+and nothing is recorded.
 
-Encrypted backups can be verified without the private key. With --identity, the
-command also checks that the key decrypts the newest backup.`
+See docs/operations/backup.md#damaged-backups.`
 
 const backupVerifyExamples = `  rondo backup verify s3://my-bucket/rondo`
 

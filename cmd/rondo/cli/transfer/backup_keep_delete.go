@@ -67,9 +67,7 @@ const backupDeleteHelp = `Delete a backup, and the files that no other backup ne
 the backup is damaged, or the location is full. A backup that is kept or is
 being restored cannot be deleted, even with --force.
 
-` + backupTargetHelp + `
-
-The command asks for confirmation; in scripts, use --yes.`
+` + backupTargetHelp
 
 const backupDeleteExamples = `  rondo backup delete 2026-12-24T02:00:07Z
   rondo backup delete s3://my-bucket/rondo 2026-12-24T02:00:07Z --yes`

@@ -12,14 +12,12 @@ import (
 )
 
 const emptyHelp = `Delete all keys of a bucket, or those with a prefix, and print how many were
-deleted. The bucket keeps its settings. With several regions, every primary
-region must be available, unless the bucket is linearizable.
+deleted. The bucket keeps its settings.
 
-Keys that are written while the command runs may be deleted too. If the command
-is interrupted, run it again to delete the rest. Disk space is reclaimed when
-the tombstones are garbage collected, usually within minutes.
+Keys that are written while the command runs may be deleted too. Disk space is
+reclaimed when the tombstones are garbage collected, usually within minutes.
 
-The command asks for confirmation; in scripts, use --yes.`
+See docs/api/listing.md#deleting-by-prefix.`
 
 const emptyExamples = `  rondo empty sessions
   rondo empty carts --prefix test/ --yes`

@@ -21,16 +21,9 @@ const exportHelp = `Export every key of a bucket as one JSON document per line, 
 file or to standard output. "rondo import" reads this format.
 
 JSON values are embedded exactly as they are stored:
-{"key":"k","content_type":"application/json","value":…}. Text values appear as
-strings. Binary values, and JSON that contains line breaks, appear in the field
-"base64". A key that is not valid UTF-8 appears as {"base64":"…"}. A key with
-siblings has "values":[…], newest first. A value with a TTL has its expiry time
-in "expires", which import preserves. A key of a linearizable bucket has its
-revision in "version". Deleted keys are omitted. With --values-only, each line
-is just one value, which must be JSON without line breaks.
-
-Keys are read with r=each, which includes the local writes of all regions. While
-a region is down, --consistency local exports the data of the node's own region.
+{"key":"k","content_type":"application/json","value":…}. Deleted keys are
+omitted. With --values-only, each line is just one value, which must be JSON
+without line breaks.
 
 If a majority of the nodes is lost, or the node is fenced, --salvage exports the
 data of all live replicas, even from a linearizable bucket. Acknowledged writes
@@ -38,8 +31,9 @@ may be missing, and deleted keys may reappear. If partitions have no live and
 intact replica, it saves everything else, names them, and exits with an error.
 
 A FILE that ends in .gz or .zst is compressed. The file is created atomically,
-when the export is complete. Writes made during the export may or may not be
-included.`
+when the export is complete.
+
+For all fields of a line, see docs/api/export.md.`
 
 const exportExamples = `  rondo export packages packages.ndjson.gz
   rondo export carts --prefix al --values-only | jq .items`

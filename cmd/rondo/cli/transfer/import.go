@@ -20,14 +20,8 @@ parallel requests. gzip and zstd input is decompressed automatically.
 
 With --key-field, each whole line is stored unchanged as a value, that field is
 its key, and the bucket's TTL applies. Otherwise the lines must have the format
-of "rondo export": {"key":"k","value":…,"content_type":"application/json"}. Use
-"base64" instead of "value" for binary data, {"base64":"…"} for a key that is
-not UTF-8, "values":[…] for several versions (newest first), and "expires" for
-an expiry time. Values without "expires" never expire, and expired values are
-skipped. A line may have up to 96 MiB.
-
-A DynamoDB table accepts only valid items. Give its partition key as
---key-field; the key of each line then includes its sort key.
+of "rondo export": {"key":"k","value":…,"content_type":"application/json"}.
+Values without "expires" never expire, and expired values are skipped.
 
 If the cluster is unavailable, each write is retried on every node in turn for
 --retry-for; then the import stops with exit code 4. Writes are blind (they
@@ -36,15 +30,13 @@ concurrent write to that key. Import only into keys that no other client is
 writing. There is one exception: if a node fails before it has replicated a
 write, that write reappears with the node, as a sibling with the same value.
 
-Each line is stored atomically, and lines with the same key are stored in input
-order. Lines with several versions fail in buckets that store one version per
-key (lww, merge or linearizable).
-
 With --resume, progress is recorded in a checkpoint file, which is synced every
 second and at the end. After a crash or a power failure, the same command
 continues from the checkpoint and repeats at most the last second. Lines that
 can never be stored, such as invalid JSON or an oversized key, are listed with
-their line numbers, and the exit code is 1.`
+their line numbers, and the exit code is 1.
+
+For all fields of a line, and the limits, see docs/api/export.md.`
 
 const importExamples = `  rondo import packages packages.ndjson --key-field Package
   rondo import packages dump.ndjson --resume dump.checkpoint --node http://n1:7070,http://n2:7070

@@ -23,7 +23,9 @@ const jobHelp = `List the recent jobs, newest first: backups, restores, and the 
 A job runs on one of the nodes, and uses the location in their --backup-to
 setting. It continues if the command that has started it is interrupted. In
 contrast, "rondo backup" and "rondo restore" copy the data themselves, to or
-from any location.`
+from any location.
+
+See docs/operations/backup.md.`
 
 // NewJobCommand returns the command "rondo job" with its subcommands.
 func NewJobCommand(s *shell.Session) *cobra.Command {

@@ -33,9 +33,6 @@ one. A key that has a value is skipped, unless you use --overwrite. Keys that
 are not in the backup are never removed; to remove them, run "rondo empty"
 first.
 
-Clients can keep writing: without --overwrite, a restored value loses against
-every concurrent write. An admin can also restore in read-only mode.
-
 If the location has backups of this cluster, those of other clusters are used
 only if --at is exactly their time from "rondo backup list".
 
@@ -43,16 +40,11 @@ If the manifest of the selected backup is corrupt or unreadable, nothing is
 restored: select another backup with --at. Without --at, any unreadable manifest
 stops the command.
 
-To preview a restore, use --dry-run, or restore a bucket under another name with
---as. Buckets that were never used or configured get their settings from the
-backup. With --as or --no-expiry, a DynamoDB table is created with TTL disabled.
-Otherwise it keeps its TTL, and deletes the items that have expired meanwhile.
+Buckets that were never used or configured get their settings from the backup.
 
 A bucket whose immutable settings (n, group, resolve=merge, consistency) differ
-from those in the backup is skipped, and the exit code is 1. This happens if an
-application writes to a new cluster before the restore. Restore the bucket under
-a new name with --as, or accept its current settings with --keep-settings. Other
-differences are only reported.
+from those in the backup is skipped, and the exit code is 1. Other differences
+are only reported.
 
 Keys that cannot be written are listed, all others are restored, and the exit
 code is 1. It is safe to run the command again after an interruption: it writes
@@ -71,9 +63,10 @@ clock.
 With several regions, the command reads and writes at the level each, so all
 primary regions must be available.
 
-An encrypted backup requires --identity. With --users, an admin also restores
-missing users and their passwords, including users that were removed on purpose.
-They are created after the keys. Existing users are never changed.`
+With --users, an admin also restores missing users and their passwords,
+including users that were removed on purpose.
+
+See docs/operations/backup.md.`
 
 const restoreExamples = `  rondo restore s3://my-bucket/rondo
   rondo restore file:///mnt/backup/rondo --bucket carts --at 2026-12-24T14:00:00Z --dry-run

@@ -30,14 +30,7 @@ type verifyFlags struct {
 }
 
 const verifyHelp = `Read and write through all nodes, record every response, and check the history
-against the cluster's guarantees:
-
-- no acknowledged write is lost;
-- no concurrent version is dropped;
-- no deleted value reappears;
-- a quorum read sees every quorum write acknowledged before it;
-- a client that sends its context never reads older data;
-- transactions are strictly serializable.
+against the cluster's guarantees.
 
 Inject faults while it runs. The verdict depends on the correctness of the
 responses, not on how many requests succeeded. All nodes must be back when the
@@ -52,7 +45,9 @@ Exit codes:
     0  no guarantee was violated
     1  a guarantee was violated, or an error prevented the test
     2  invalid command line
-    4  inconclusive: the cluster is unavailable, or the history is insufficient`
+    4  inconclusive: the cluster is unavailable, or the history is insufficient
+
+For the guarantees, the workloads and the report, see docs/verify.md.`
 
 const verifyExamples = `  # a local cluster with fault injection
   rondo dev --chaos
