@@ -14,6 +14,9 @@ const acceptLossHelp = `Accept that data which a node has lost cannot be recover
 The node then counts in read quorums again, with the data that it still has.
 "rondo status", /readyz and the node's log show the ID of the loss.
 
+The command never gives up data that another replica may still have. Bring that
+node back first, or remove it from the ring.
+
 This cannot be undone. The command contacts only the first node of --node.
 
 See docs/operations/data-recovery.md#accept-data-loss.`

@@ -291,8 +291,8 @@ Durations are written like ´90s´, ´1h30m´, ´30d´ or ´2w´.
 
 ## Credentials
 
-There is no flag for the password itself, because other users of the machine can see command-line
-arguments.
+Log in as ´admin´ with ´--secret-file´, or as any user with ´--user´. There is no flag for the
+password itself, because other users of the machine can see command-line arguments.
 
 With a cluster secret or a CA certificate, an address without ´http://´ or ´https://´ defaults to
 HTTPS.

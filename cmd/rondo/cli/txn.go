@@ -17,7 +17,8 @@ const txnHelp = `Read, check and write up to 100 keys in one strictly serializab
 Either all writes are applied, or none. The buckets must be linearizable.
 
 The operations are a JSON array, as for POST /v1/txn: the argument, the contents
-of a file (@FILE), or standard input.
+of a file (@FILE), or standard input. Each has a "bucket", and one of "get",
+"check", "put", "patch" and "delete" with its key.
 
 If a condition or a bound fails, nothing is written and the exit code is 5.
 

@@ -49,7 +49,8 @@ linearizable buckets have lost their majority. Such a backup may miss
 acknowledged writes: "rondo status" does not count it, and "rondo backup list"
 and "rondo restore" print a warning.
 
-URL is a directory (/dir, ./dir or file:///dir) or s3://bucket/path.
+URL is a directory (/dir, ./dir or file:///dir) or s3://bucket/path. S3 uses the
+usual AWS credentials and variables, such as AWS_REGION and AWS_ENDPOINT_URL.
 
 A failed or interrupted run never damages older backups, and removes the files
 that it has written.
