@@ -50,6 +50,7 @@ type autoRemover struct {
 	config  *Config
 
 	warningWithheld atomic.Bool // the last notice was not logged; see looksLikeRestart
+	replacementDue  atomic.Bool // at the last notice, new nodes were waiting to replace the dead members
 
 	// mu guards the fields below. It is never held during calls to the manager.
 	mu sync.Mutex
@@ -288,10 +289,16 @@ func (r *autoRemover) recordRemovalNotice(notice removalNotice) {
 	removal := r.status()
 	restarting := r.looksLikeRestart(notice)
 	wasWithheld := r.warningWithheld.Swap(restarting)
+
+	// A replacement can become due, or turn out to be blocked, while the notice stays the same.
+	replacementDue := removal != nil && removal.BlockedBy == replacementIsWaiting
+	wasDue := r.replacementDue.Swap(replacementDue)
+	alreadyLogged := repeated && !wasWithheld && replacementDue == wasDue
+
 	switch {
 	case removal == nil || restarting:
-	case repeated && !wasWithheld:
-	case removal.BlockedBy == replacementIsWaiting:
+	case alreadyLogged:
+	case replacementDue:
 		r.config.Logger.Warn("dead members will be replaced automatically by new nodes with the same names", "nodes", removal.Nodes, "setting", "--auto-replace (RONDO_AUTO_REPLACE)")
 	case removal.RemainingS == nil:
 		r.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.BlockedBy)

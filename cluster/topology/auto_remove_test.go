@@ -410,3 +410,19 @@ func TestLogAnnouncesAReplacement(t *testing.T) {
 		assert.NotContains(t, log, "will not be removed automatically")
 	})
 }
+
+// The notice stays the same when the new node appears, but what the log has said is no longer true.
+func TestLogAnnouncesALateReplacement(t *testing.T) {
+	inRemovingWorld(t, 3, 4, func(t *testing.T, w *world) {
+		w.host(3).kill()
+		w.with(func() { w.host(4).node.Name = "n3" })
+		w.announces(1, "2 members would stay, and there are buckets with n=3.")
+		w.joins(4)
+		w.announces(1, "is due for automatic replacement")
+		time.Sleep(maxReviewInterval)
+
+		var log string
+		w.with(func() { log = w.log.String() })
+		assert.Contains(t, log, "dead members will be replaced automatically")
+	})
+}
