@@ -158,7 +158,10 @@ Exit codes of the client commands, unless a command's help says otherwise:
     2  invalid command line or arguments
     3  key or bucket not found
     4  cluster unreachable, unavailable or timed out
-    5  precondition of a conditional write failed`
+    5  precondition of a conditional write failed
+
+Paths that begin with docs/ name pages of the documentation. They are in
+rondo_VERSION_bundle.tar.gz, which is part of each release, and in the source.`
 
 const rootExamples = `  # a cluster of three nodes
   rondo dev
