@@ -22,7 +22,8 @@ that all nodes have served in the last five to ten minutes:
     dw=0    acknowledge a write without waiting for a disk
 
 The command changes nothing, and ends with the commands that apply the choices.
-Without BUCKET, it shows only the figures, for the ten busiest buckets.
+Without BUCKET, it compares the ten busiest buckets, and omits the risks and
+the commands.
 
 It requires permission to read the whole bucket, or to observe the cluster.
 

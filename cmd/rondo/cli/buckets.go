@@ -192,7 +192,7 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		"r":           flags.String("r", string(defaults.R), "`COUNT` of replicas that must respond to a read: 1 to n, one, local, quorum, each or all"),
 		"w":           flags.String("w", string(defaults.W), "`COUNT` of replicas that must acknowledge a write"),
 		"dw":          flags.String("dw", string(defaults.DW), "`COUNT` of replicas that must sync a write to disk: 0 to w"),
-		"resolve":     flags.String("resolve", defaults.Resolve, "conflict resolution `STRATEGY` for concurrent writes: siblings, lww or merge"),
+		"resolve":     flags.String("resolve", defaults.Resolve, "conflict resolution `STRATEGY` for concurrent writes: siblings (keep all), lww (keep only the last) or merge (merge JSON objects)"),
 		"consistency": flags.String("consistency", "quorum", "consistency `LEVEL`: one, local, quorum, each or all, which sets r and w; or linearizable, for locks, unique names and exact counters"),
 		"sloppy":      flags.Bool("sloppy", false, "use sloppy quorums, in which fallback replicas count for owners that are down"),
 		"ttl":         flags.String("ttl", "0", "default `TTL` of new values, such as 24h, at least 1s; 0 means no expiry; existing values are not affected"),

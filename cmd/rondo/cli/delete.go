@@ -12,7 +12,8 @@ const deleteHelp = `Delete one or more keys. Deleting a key that does not exist 
 Several keys are deleted in batches. To delete all keys with a prefix, use
 "rondo empty".
 
-See docs/api/consistency.md#contexts-and-siblings.`
+For which versions a delete with --context-file removes, see
+docs/api/consistency.md#contexts-and-siblings.`
 
 const deleteExamples = `  rondo delete carts alice
   rondo delete carts alice bob

@@ -23,7 +23,8 @@ The output has one key per line. A key that is not printable appears as a quoted
 Go string, or as base64 with -o json. -o raw prints the raw bytes of each key,
 followed by a newline. -o json prints one response per page of up to 1,000 keys.
 
-For sorted results, see docs/api/listing.md and docs/api/indexes.md.`
+For sorted results, use --by, or a --prefix that contains the bucket's group
+delimiter. See docs/api/indexes.md and docs/api/listing.md.`
 
 const listExamples = `  rondo list carts
   rondo list carts --prefix al --values

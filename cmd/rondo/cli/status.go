@@ -24,9 +24,13 @@ with quorum reads and writes. Further lines report warnings, which do not
 affect the exit code, a ring change in progress and the nodes that it waits
 for, nodes that are much slower than the others, and read-only mode.
 
-While there are requests, a table shows for each node and region how far it has
-lagged behind writes in the last ten seconds, and which share of the reads
-through it were stale at r=one, or would have been. See "rondo advise".
+A second table shows the repair status of the queried node, or of every node
+with --all. NOT YET IN SYNC counts the partitions that have not been in sync
+since it started, and RECOVERING those that do not count in read quorums.
+
+While there are requests, a third table shows for each node and region how far
+it has lagged behind writes in the last ten seconds, and which share of the
+reads through it were stale at r=one, or would have been. See "rondo advise".
 
 Exit codes:
 
@@ -36,7 +40,7 @@ Exit codes:
     2  some keys have no quorum, or no ring has formed
     4  no node responds
 
-See docs/operations/monitoring.md.`
+See docs/operations/monitoring.md and docs/operations/repair.md.`
 
 const statusExamples = `  rondo status
   rondo status --watch

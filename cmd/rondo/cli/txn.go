@@ -20,7 +20,8 @@ The operations are a JSON array, as for POST /v1/txn: the argument, the contents
 of a file (@FILE), or standard input. Each has a "bucket", and one of "get",
 "check", "put", "patch" and "delete" with its key.
 
-If a condition or a bound fails, nothing is written and the exit code is 5.
+If a condition ("context") or a bound ("$min", "$max") fails, nothing is written
+and the exit code is 5.
 
 The command retries with an idempotency key, so the transaction is applied at
 most once. The table shortens long values; -o json prints them in full.

@@ -196,7 +196,7 @@ run on a node of the surviving region; if --node lists several nodes, the
 command picks a suitable one. Members that do not respond, and regions without a
 responding majority, are fenced permanently and can rejoin only with empty data
 directories. Acknowledged writes that only they store are lost; a warning shows
-how old those writes may be.
+how old those writes may be. Other surviving regions keep their roles.
 
 A forced failover cannot be cancelled. Never use it for a drill on a production
 cluster.

@@ -56,8 +56,9 @@ A failed or interrupted run never damages older backups, and removes the files
 that it has written.
 
 With --keep, backups that no retention rule selects are removed, both before and
-after the new one is written. Within a period, a backup that needs no warning is
-kept instead of a newer one that may miss writes or hold part of a transaction.
+after the new one is written. Within a rule's period, such as a day, a backup
+that needs no warning is kept instead of a newer one that may miss writes or
+hold part of a transaction.
 
 The user needs read access to all buckets: rondo user add backup --read '*'.
 
