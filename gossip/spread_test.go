@@ -75,9 +75,10 @@ func TestANewLayoutIsSoonEverywhere(t *testing.T) {
 func TestLayoutIsForwarded(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		c.latency = time.Millisecond
-		hosts := c.formedOf(5)
+		// With more nodes, the random choice of each forwarding node could miss the same one.
+		hosts := c.formedOf(1 + fanoutForwarded)
 		time.Sleep(10 * time.Second)
-		c.net.Cut(hosts[0].ip, hosts[4].ip)
+		c.net.Cut(hosts[0].ip, hosts[1].ip)
 		l := nextLayout(t, hosts[0].Layout(), 2)
 		hosts[0].adopts(l)
 		assert.LessOrEqual(t, spread(t, l, hosts...), 20*time.Millisecond)
