@@ -173,6 +173,26 @@ func TestLimits(t *testing.T) {
 	}
 }
 
+// A password alone identifies its user, so no way of building a list may let two users share one.
+func TestPasswordsAreUnique(t *testing.T) {
+	user, _ := User{}.WithRandomPassword(time.Time{})
+	rotated, _ := user.WithRandomPassword(time.Unix(1, 0))
+	rotatedAgain, _ := user.WithRandomPassword(time.Unix(1, 0))
+	for name, users := range map[string][]User{
+		"both current":         {user.named("a"), user.named("b")},
+		"current and previous": {user.named("a"), rotated.named("b")},
+		"previous and current": {rotated.named("a"), user.named("b")},
+		"both previous":        {rotated.named("a"), rotatedAgain.named("b")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := newList(users[:1]).With(users[1])
+			assert.ErrorContains(t, err, "user b would have the same password as user a")
+			_, err = Decode(newList(users).Encode())
+			assert.ErrorIs(t, err, ErrEncoding)
+		})
+	}
+}
+
 func (u User) named(name string) User {
 	u.Name = name
 	return u

@@ -77,9 +77,8 @@ func (l *List) With(user User) (*List, error) {
 	if err := user.validate(); err != nil {
 		return nil, err
 	}
-	// Passwords must be unique, because a password alone identifies its user.
-	if other, taken := l.byPasswordHash[user.passwordHash]; taken && other.user.Name != user.Name {
-		return nil, fmt.Errorf("user %s would have the same password as user %s", user.Name, other.user.Name)
+	if other := l.userSharingPassword(user); other != nil {
+		return nil, fmt.Errorf("user %s would have the same password as user %s", user.Name, other.Name)
 	}
 	if size := encodedSize(user); size > maxEncodedUser {
 		return nil, fmt.Errorf("user %s takes %d bytes, but the limit is %d: use fewer or shorter grants", user.Name, size, maxEncodedUser)
@@ -96,6 +95,21 @@ func (l *List) With(user User) (*List, error) {
 		return nil, fmt.Errorf("the cluster has reached its limit of %d users", len(users))
 	}
 	return newList(users), nil
+}
+
+// userSharingPassword returns another user of the list who has the current or the previous password of
+// user, or nil. There must be none, because a password alone identifies its user.
+func (l *List) userSharingPassword(user User) *User {
+	hashes := []hash{user.passwordHash}
+	if !user.OldPasswordExpires.IsZero() {
+		hashes = append(hashes, user.oldPasswordHash)
+	}
+	for _, passwordHash := range hashes {
+		if match, found := l.byPasswordHash[passwordHash]; found && match.user.Name != user.Name {
+			return match.user
+		}
+	}
+	return nil
 }
 
 // Without returns a copy of the list without the named user.

@@ -42,6 +42,11 @@ func Decode(encoded []byte) (*List, error) {
 	if !bytes.Equal(list.Encode(), encoded) {
 		return nil, fmt.Errorf("%w: not the canonical encoding", ErrEncoding)
 	}
+	for _, user := range users {
+		if other := list.userSharingPassword(user); other != nil {
+			return nil, fmt.Errorf("%w: users %s and %s have the same password", ErrEncoding, user.Name, other.Name)
+		}
+	}
 	return list, nil
 }
 
