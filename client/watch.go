@@ -30,8 +30,8 @@ const watchIdleTimeout = 22 * time.Second
 // differ. It keeps a few hundred bytes per key.
 //
 // Watch ends when ctx ends or the caller leaves the loop. An error means that no node can serve the
-// watch now, that a change could not be decoded, or that the bucket was dropped while its keys were
-// being read. If the loop continues, Watch reconnects, unless the request is invalid or not
+// watch now, that a change could not be decoded, or that the listing of all keys was rejected twice
+// in a row. If the loop continues, Watch reconnects, unless the request is invalid or not
 // authorized. Of the read options, it honors only R, which must be "local", "quorum", "each" or
 // "all".
 func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*api.Object, error] {
@@ -93,7 +93,7 @@ var (
 	errUndecodable = errors.New("decode a change")
 
 	// errListingRejected means that a node has accepted the watch, but not the listing of the same keys.
-	// A drop of the bucket between two pages causes that.
+	// A drop of the bucket between two pages causes that, because it invalidates the cursor.
 	errListingRejected = errors.New("reload all keys")
 )
 
@@ -136,7 +136,11 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 			}
 			if event.Reset {
 				w.resumeToken = ""
-				if err := w.resyncAllKeys(ctx); err != nil {
+				err := w.resyncAllKeys(ctx)
+				if errors.Is(err, errListingRejected) {
+					err = w.resyncAllKeys(ctx) // the bucket was probably dropped, so start over
+				}
+				if err != nil {
 					w.received = false
 					return err
 				}

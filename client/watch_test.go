@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -171,32 +172,35 @@ func TestWatchReportsUndecodableLines(t *testing.T) {
 	}
 }
 
-// A drop invalidates the cursor of the listing that follows a reset.
+// A drop invalidates the cursor of the listing that follows a reset. The caller hears of that only if
+// the next listing is rejected too.
 func TestWatchSurvivesDropDuringListing(t *testing.T) {
-	streams := 0
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Path == "/v1/watch/b":
-			streams++
-			io.WriteString(w, `{"reset":true,"resume_token":"1"}`+"\n")
-		case streams > 1:
-			io.WriteString(w, `{"keys":[]}`)
-		case r.URL.Query().Has("cursor"):
-			w.WriteHeader(http.StatusBadRequest)
-			io.WriteString(w, `{"code":"invalid_argument"}`)
-		default:
-			io.WriteString(w, `{"keys":[{"key":"a","context":"1","values":[{"value":1,"content_type":"application/json"}]}],"cursor":"c"}`)
+	for rejections, want := range map[int64][]string{
+		1: {"a=1", "a is gone"},
+		2: {"a=1", "error", "a is gone"},
+	} {
+		var rejected atomic.Int64
+		c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path == "/v1/watch/b":
+				io.WriteString(w, `{"reset":true,"resume_token":"1"}`+"\n")
+			case rejected.Load() == rejections:
+				io.WriteString(w, `{"keys":[]}`)
+			case r.URL.Query().Has("cursor"):
+				rejected.Add(1)
+				w.WriteHeader(http.StatusBadRequest)
+				io.WriteString(w, `{"code":"invalid_argument"}`)
+			default:
+				io.WriteString(w, `{"keys":[{"key":"a","context":"1","values":[{"value":1,"content_type":"application/json"}]}],"cursor":"c"}`)
+			}
+		})
+		var got []string
+		for o, err := range c.Watch(t.Context(), "b", "") {
+			got = append(got, say(o, err))
+			if len(got) == len(want) {
+				break
+			}
 		}
-	})
-	want := []string{"a=1", "error", "a is gone"}
-	var got []string
-	for o, err := range c.Watch(t.Context(), "b", "") {
-		got = append(got, say(o, err))
-		if len(got) == len(want) {
-			break
-		}
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+		assert.Equal(t, want, got, "changes after %d rejected listings", rejections)
 	}
 }

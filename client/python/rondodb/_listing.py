@@ -152,20 +152,29 @@ class Watcher:
         """Yield the keys that may have changed according to an event."""
         if event.get("reset"):
             self._resume_token = ""
-            missing = set(self._known)
-            query = self._query | {"values": True}
             try:
-                async for found in paginate(self._cluster, self._bucket, query):
-                    missing.discard(found.key)
-                    yield found
-            except InvalidArgumentError as error:
-                # The watch of the same keys was valid, so the bucket was dropped between two pages.
-                error.temporary = True
-                raise
-            for key in missing:
-                yield Entry(self._bucket, key, NO_CONTEXT)
+                async for entry in self._all_keys():
+                    yield entry
+            except InvalidArgumentError:  # the bucket was probably dropped, so start over
+                async for entry in self._all_keys():
+                    yield entry
         if "key" in event:
             yield decode_entry(self._bucket, decode_key(event["key"]), event)
+
+    async def _all_keys(self) -> AsyncGenerator[Entry, None]:
+        """Yield the keys that exist, and then those that have disappeared."""
+        missing = set(self._known)
+        query = self._query | {"values": True}
+        try:
+            async for found in paginate(self._cluster, self._bucket, query):
+                missing.discard(found.key)
+                yield found
+        except InvalidArgumentError as error:
+            # The watch of the same keys was valid, so the bucket was dropped between two pages.
+            error.temporary = True
+            raise
+        for key in missing:
+            yield Entry(self._bucket, key, NO_CONTEXT)
 
     def _is_new(self, change: Entry) -> bool:
         """Record the state of a key, and report whether it differs from the last one."""

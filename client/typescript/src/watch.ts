@@ -93,7 +93,12 @@ export class Watcher<T> {
       if (event.reset) {
         this.#phase = "listing";
         this.#resumeToken = "";
-        yield* this.#allKeys();
+        try {
+          yield* this.#allKeys();
+        } catch (error) {
+          if (!(error instanceof InvalidArgumentError)) throw error;
+          yield* this.#allKeys(); // the bucket was probably dropped, so start over
+        }
         yield ALL_KEYS_YIELDED;
       }
       this.#phase = "following";

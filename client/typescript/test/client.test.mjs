@@ -286,6 +286,22 @@ virtual("a watch reports temporary errors, and throws others", async () => {
   assert.deepEqual(codes, ["quorum_unavailable"]);
 });
 
+virtual("a watch lists again after a drop between two pages", async () => {
+  const { db } = scripted([
+    stream(['{"reset":true}\n'], { close: false }),
+    json({ keys: [entry("k", 1)], cursor: "c" }),
+    json({ code: "invalid_argument", outcome: "not_applied" }, 400),
+    json({ keys: [] }),
+  ]);
+  const errors = [];
+  const existence = [];
+  for await (const { exists } of db.watch("b", "", { onError: (error) => errors.push(error) })) {
+    if (existence.push(exists) === 2) break;
+  }
+  assert.deepEqual(existence, [true, false]);
+  assert.deepEqual(errors, []);
+});
+
 virtual("a lock is lost before its lease can expire", async () => {
   for (const outage of [silent, unavailable]) {
     const began = performance.now();
