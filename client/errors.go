@@ -114,6 +114,9 @@ func isPeerCertificate(c *x509.Certificate) bool {
 // IsTemporary reports whether the same request may succeed later: no node could be reached, or the
 // cluster could not serve it now. Error.Outcome says whether it may be repeated.
 func IsTemporary(err error) bool {
+	if errors.Is(err, errListingRejected) {
+		return true // the watch starts over
+	}
 	var e *Error
 	if !errors.As(err, &e) || tlsAdvice(e.Err) != "" {
 		return false

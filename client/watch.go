@@ -30,10 +30,10 @@ const watchIdleTimeout = 22 * time.Second
 // differ. It keeps a few hundred bytes per key.
 //
 // Watch ends when ctx ends or the caller leaves the loop. An error means that no node can serve the
-// watch now, that a change could not be decoded, or that the listing of all keys was rejected twice
-// in a row. If the loop continues, Watch reconnects, unless the request is invalid or not
-// authorized. Of the read options, it honors only R, which must be "local", "quorum", "each" or
-// "all".
+// watch now, that a change could not be decoded, or that the bucket was dropped during two
+// consecutive attempts to read its keys. If the loop continues, Watch reconnects, unless the request
+// is invalid or not authorized. Of the read options, it honors only R, which must be "local",
+// "quorum", "each" or "all".
 func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*api.Object, error] {
 	return c.WatchWithReady(ctx, bucket, prefix, func() {})
 }
@@ -65,6 +65,8 @@ func (c *Client) WatchWithReady(ctx context.Context, bucket, prefix string, read
 			}
 			var e *Error
 			switch {
+			case errors.Is(err, errListingRejected) && !w.listingRejected:
+				w.listingRejected = true // the next stream lists the new bucket, so this is no failure yet
 			case errors.Is(err, errUndecodable), errors.Is(err, errListingRejected):
 				w.resumeToken = "" // reading all keys recovers what was missed
 				if !yield(nil, err) {
@@ -109,6 +111,8 @@ type watcher struct {
 	seed        maphash.Seed
 	resumeToken string // the resume position; "" means that all keys must be read
 	received    bool   // the current stream has delivered a line
+
+	listingRejected bool // a listing was rejected, and none has been completed since
 }
 
 // consumeStream opens one stream, and yields its changes until it ends.
@@ -136,14 +140,11 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 			}
 			if event.Reset {
 				w.resumeToken = ""
-				err := w.resyncAllKeys(ctx)
-				if errors.Is(err, errListingRejected) {
-					err = w.resyncAllKeys(ctx) // the bucket was probably dropped, so start over
-				}
-				if err != nil {
+				if err := w.resyncAllKeys(ctx); err != nil {
 					w.received = false
 					return err
 				}
+				w.listingRejected = false
 				w.ready()
 			}
 			w.resumeToken = cmp.Or(event.ResumeToken, w.resumeToken)

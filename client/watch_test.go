@@ -179,10 +179,11 @@ func TestWatchSurvivesDropDuringListing(t *testing.T) {
 		1: {"a=1", "a is gone"},
 		2: {"a=1", "error", "a is gone"},
 	} {
-		var rejected atomic.Int64
+		var streams, rejected atomic.Int64
 		c := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case r.URL.Path == "/v1/watch/b":
+				streams.Add(1)
 				io.WriteString(w, `{"reset":true,"resume_token":"1"}`+"\n")
 			case rejected.Load() == rejections:
 				io.WriteString(w, `{"keys":[]}`)
@@ -197,10 +198,15 @@ func TestWatchSurvivesDropDuringListing(t *testing.T) {
 		var got []string
 		for o, err := range c.Watch(t.Context(), "b", "") {
 			got = append(got, say(o, err))
+			if err != nil {
+				assert.True(t, IsTemporary(err), "IsTemporary(%v)", err)
+			}
 			if len(got) == len(want) {
 				break
 			}
 		}
 		assert.Equal(t, want, got, "changes after %d rejected listings", rejections)
+		// An old stream may still hold changes of the dropped bucket.
+		assert.Equal(t, rejections+1, streams.Load(), "streams after %d rejected listings", rejections)
 	}
 }

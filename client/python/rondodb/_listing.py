@@ -108,6 +108,7 @@ class Watcher:
         """Open one stream after another, and yield their changes and temporary errors."""
         path = bucket_path(self._bucket, "watch")
         failures = 0  # streams that have ended since the last event
+        listing_rejected = False  # and none has been completed since
         while not self._is_stopped:
             query = self._query | {"since": self._resume_token}
             request = Request("GET", path, query, read_only=True, streaming=True)
@@ -122,14 +123,17 @@ class Watcher:
                         self._resume_token = event.get("resume_token", self._resume_token)
                         failures = 0
                         if event.get("reset"):
+                            listing_rejected = False
                             yield _AllKeysYielded()
                 finally:
                     reply.connection.close()
             except RondoError as error:
                 if not error.temporary:
                     raise
+                if isinstance(error, InvalidArgumentError) and not listing_rejected:
+                    listing_rejected = True  # the next stream lists the new bucket
                 # A broken stream is not worth a report until the other nodes have been tried.
-                if error.code != "no_answer" or failures >= len(self._cluster.nodes):
+                elif error.code != "no_answer" or failures >= len(self._cluster.nodes):
                     yield error
             await self._cluster.back_off(failures, None)
             failures += 1
@@ -152,29 +156,20 @@ class Watcher:
         """Yield the keys that may have changed according to an event."""
         if event.get("reset"):
             self._resume_token = ""
+            missing = set(self._known)
+            query = self._query | {"values": True}
             try:
-                async for entry in self._all_keys():
-                    yield entry
-            except InvalidArgumentError:  # the bucket was probably dropped, so start over
-                async for entry in self._all_keys():
-                    yield entry
+                async for found in paginate(self._cluster, self._bucket, query):
+                    missing.discard(found.key)
+                    yield found
+            except InvalidArgumentError as error:
+                # The watch of the same keys was valid, so the bucket was dropped between two pages.
+                error.temporary = True
+                raise
+            for key in missing:
+                yield Entry(self._bucket, key, NO_CONTEXT)
         if "key" in event:
             yield decode_entry(self._bucket, decode_key(event["key"]), event)
-
-    async def _all_keys(self) -> AsyncGenerator[Entry, None]:
-        """Yield the keys that exist, and then those that have disappeared."""
-        missing = set(self._known)
-        query = self._query | {"values": True}
-        try:
-            async for found in paginate(self._cluster, self._bucket, query):
-                missing.discard(found.key)
-                yield found
-        except InvalidArgumentError as error:
-            # The watch of the same keys was valid, so the bucket was dropped between two pages.
-            error.temporary = True
-            raise
-        for key in missing:
-            yield Entry(self._bucket, key, NO_CONTEXT)
 
     def _is_new(self, change: Entry) -> bool:
         """Record the state of a key, and report whether it differs from the last one."""

@@ -192,15 +192,18 @@ class CompoundCallTest(ScriptedTest):
             next(rondodb.Client("a").watch("b", on_error=errors.append))
         self.assertEqual([error.code for error in errors], ["unreachable"])
 
-    def test_watch_lists_again_after_a_drop_between_two_pages(self) -> None:
+    def test_watch_reports_only_a_repeated_drop_between_two_pages(self) -> None:
         values = [{"value": 1, "content_type": "application/json"}]
-        self.script(httpx.Response(200, text='{"reset":true}\n'))
-        self.script(ok(keys=[{"key": "k", "context": "1", "values": values}], cursor="c"))
-        self.script(problem(400, "invalid_argument"), ok(keys=[]))
-        errors: list[rondodb.RondoError] = []
-        watch = self.db.watch("b", on_error=errors.append)
-        self.assertEqual([next(watch).exists, next(watch).exists], [True, False])
-        self.assertEqual(errors, [])
+        key = {"key": "k", "context": "1", "values": values}
+        for drops in (1, 2):
+            for _ in range(drops):
+                self.script(httpx.Response(200, text='{"reset":true}\n'))
+                self.script(ok(keys=[key], cursor="c"), problem(400, "invalid_argument"))
+            self.script(httpx.Response(200, text='{"reset":true}\n'), ok(keys=[]))
+            errors: list[rondodb.RondoError] = []
+            watch = self.db.watch("b", on_error=errors.append)
+            self.assertEqual([next(watch).exists, next(watch).exists], [True, False])
+            self.assertEqual(len(errors), drops - 1)
 
     def test_lock_without_waiting(self) -> None:
         self.script(CONFLICT)

@@ -28,6 +28,8 @@ export class Watcher<T> {
   #resumeToken = "";
   /** How far the current stream has come. */
   #phase: "connecting" | "listing" | "following" = "connecting";
+  /** A listing was rejected, and none has been completed since. */
+  #listingRejected = false;
 
   constructor(
     private readonly transport: Transport,
@@ -65,10 +67,13 @@ export class Watcher<T> {
 
       if (this.#phase === "following") {
         failures = 0; // the node has stopped, or is partitioned
+      } else if (this.#phase === "listing" && error instanceof InvalidArgumentError) {
+        // A drop of the bucket between two pages invalidates the cursor. The next stream lists the new
+        // bucket, so only a repetition is a failure.
+        if (this.#listingRejected) await onError?.(error);
+        this.#listingRejected = true;
       } else if (error) {
-        // A drop of the bucket between two pages invalidates the cursor.
-        const wasDropped = this.#phase === "listing" && error instanceof InvalidArgumentError;
-        if (!error.temporary && !wasDropped) throw error;
+        if (!error.temporary) throw error;
         await onError?.(error);
       }
       if (!(await waitToRetry(failures, error, { signal }))) return;
@@ -93,12 +98,8 @@ export class Watcher<T> {
       if (event.reset) {
         this.#phase = "listing";
         this.#resumeToken = "";
-        try {
-          yield* this.#allKeys();
-        } catch (error) {
-          if (!(error instanceof InvalidArgumentError)) throw error;
-          yield* this.#allKeys(); // the bucket was probably dropped, so start over
-        }
+        yield* this.#allKeys();
+        this.#listingRejected = false;
         yield ALL_KEYS_YIELDED;
       }
       this.#phase = "following";

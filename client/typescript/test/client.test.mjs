@@ -286,20 +286,20 @@ virtual("a watch reports temporary errors, and throws others", async () => {
   assert.deepEqual(codes, ["quorum_unavailable"]);
 });
 
-virtual("a watch lists again after a drop between two pages", async () => {
-  const { db } = scripted([
-    stream(['{"reset":true}\n'], { close: false }),
-    json({ keys: [entry("k", 1)], cursor: "c" }),
-    json({ code: "invalid_argument", outcome: "not_applied" }, 400),
-    json({ keys: [] }),
-  ]);
-  const errors = [];
-  const existence = [];
-  for await (const { exists } of db.watch("b", "", { onError: (error) => errors.push(error) })) {
-    if (existence.push(exists) === 2) break;
+virtual("a watch reports only a repeated drop between two pages", async () => {
+  const reset = stream(['{"reset":true}\n'], { close: false });
+  const drop = [reset, json({ keys: [entry("k", 1)], cursor: "c" }), json({ code: "invalid_argument" }, 400)];
+  for (const drops of [[drop], [drop, drop]]) {
+    const { db } = scripted([...drops.flat(), reset, json({ keys: [] })]);
+    const errors = [];
+    const existence = [];
+    for await (const { exists } of db.watch("b", "", { onError: (error) => errors.push(error) })) {
+      existence.push(exists);
+      if (!exists) break;
+    }
+    assert.deepEqual(existence, [true, false]);
+    assert.equal(errors.length, drops.length - 1);
   }
-  assert.deepEqual(existence, [true, false]);
-  assert.deepEqual(errors, []);
 });
 
 virtual("a lock is lost before its lease can expire", async () => {
