@@ -49,8 +49,8 @@ type autoRemover struct {
 	manager *Manager
 	config  *Config
 
-	warningWithheld atomic.Bool // the last notice was not logged; see looksLikeRestart
-	replacementDue  atomic.Bool // at the last notice, new nodes were waiting to replace the dead members
+	// logged is what the log has said last about the nodes of the current notice, or nil.
+	logged atomic.Pointer[api.AutoRemoval]
 
 	// mu guards the fields below. It is never held during calls to the manager.
 	mu sync.Mutex
@@ -274,31 +274,31 @@ func (r *autoRemover) announceRemoval(ctx context.Context, v *view, notice remov
 	removalNoticeMethod.CallAll(ctx, r.config.RPC, liveNodes(v), notice)
 }
 
-// recordRemovalNotice stores an announcement, and logs it unless it repeats the previous one.
+// recordRemovalNotice stores an announcement, and logs its outcome unless the log has already said that.
 func (r *autoRemover) recordRemovalNotice(notice removalNotice) {
 	notice.Nodes = notice.Nodes[:min(len(notice.Nodes), 2*ring.MaxMembers)]
 	notice.RemainingS = min(max(notice.RemainingS, 0), maxAgeSeconds)
 	notice.BlockedBy = truncate(notice.BlockedBy, maxErrorBytes)
 
 	r.mu.Lock()
-	previous := r.notice
-	repeated := slices.Equal(previous.Nodes, notice.Nodes) && previous.BlockedBy == notice.BlockedBy && time.Since(r.noticeAt) < noticeLifetime
+	if !slices.Equal(r.notice.Nodes, notice.Nodes) || time.Since(r.noticeAt) >= noticeLifetime {
+		r.logged.Store(nil)
+	}
 	r.applyNotice(notice)
 	r.mu.Unlock()
 
 	removal := r.status()
-	restarting := r.looksLikeRestart(notice)
-	wasWithheld := r.warningWithheld.Swap(restarting)
-
+	if removal == nil || r.looksLikeRestart(notice) {
+		return
+	}
 	// A replacement can become due, or turn out to be blocked, while the notice stays the same.
-	replacementDue := removal != nil && removal.BlockedBy == replacementIsWaiting
-	wasDue := r.replacementDue.Swap(replacementDue)
-	alreadyLogged := repeated && !wasWithheld && replacementDue == wasDue
+	previous := r.logged.Swap(removal)
+	if previous != nil && previous.BlockedBy == removal.BlockedBy {
+		return
+	}
 
 	switch {
-	case removal == nil || restarting:
-	case alreadyLogged:
-	case replacementDue:
+	case removal.BlockedBy == replacementIsWaiting:
 		r.config.Logger.Warn("dead members will be replaced automatically by new nodes with the same names", "nodes", removal.Nodes, "setting", "--auto-replace (RONDO_AUTO_REPLACE)")
 	case removal.RemainingS == nil:
 		r.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.BlockedBy)

@@ -426,3 +426,19 @@ func TestLogAnnouncesALateReplacement(t *testing.T) {
 		assert.Contains(t, log, "dead members will be replaced automatically")
 	})
 }
+
+func TestLogRetractsAReplacement(t *testing.T) {
+	inRemovingWorld(t, 3, 4, func(t *testing.T, w *world) {
+		w.host(3).kill()
+		w.with(func() { w.host(4).node.Name = "n3" })
+		w.joins(4)
+		w.announces(1, "is due for automatic replacement")
+		w.host(4).kill()
+		time.Sleep(2 * maxReviewInterval)
+
+		var log string
+		w.with(func() { log = w.log.String() })
+		_, later, _ := strings.Cut(log, "dead members will be replaced automatically")
+		assert.Contains(t, later, "dead members will not be removed automatically")
+	})
+}
