@@ -21,9 +21,10 @@ that all nodes have served in the last five to ten minutes:
     w=one   acknowledge a write once one replica has it
     dw=0    acknowledge a write without waiting for a disk
 
-The command changes nothing, and ends with the commands that apply the choices.
-Without BUCKET, it compares the ten busiest buckets, and omits the risks and
-the commands.
+For each, it estimates the latency saved, the stale reads and the node failures
+that requests would survive. It changes nothing, and ends with the commands that
+apply the choices. Without BUCKET, it shows only the figures, for the ten
+busiest buckets.
 
 It requires permission to read the whole bucket, or to observe the cluster.
 

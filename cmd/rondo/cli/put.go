@@ -28,7 +28,7 @@ have filled it probably failed.
 In linearizable buckets, writes can be conditional. If the condition fails,
 nothing is written and the exit code is 5.
 
-See docs/api/consistency.md.`
+See docs/api/consistency.md and docs/api/linearizable.md.`
 
 const putExamples = `  rondo put carts alice '{"items":["tea"]}'
   rondo put photos cat.jpg @cat.jpg --content-type image/jpeg

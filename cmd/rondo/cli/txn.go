@@ -18,17 +18,20 @@ Either all writes are applied, or none. The buckets must be linearizable.
 
 The operations are a JSON array, as for POST /v1/txn: the argument, the contents
 of a file (@FILE), or standard input. Each has a "bucket", and one of "get",
-"check", "put", "patch" and "delete" with its key.
+"check", "put", "patch" and "delete" with its key. A key may appear only once.
 
-If a condition ("context") or a bound ("$min", "$max") fails, nothing is written
-and the exit code is 5.
+"context" is a condition: a revision in quotes, "exists" or "none". If it or a
+bound ("$min", "$max") fails, nothing is written and the exit code is 5.
 
 The command retries with an idempotency key, so the transaction is applied at
 most once. The table shortens long values; -o json prints them in full.
 
 For the operations and their conditions, see docs/api/transactions.md.`
 
-const txnExamples = `  rondo txn '[{"bucket":"stock","get":"tea"},{"bucket":"orders","get":"17"}]'
+const txnExamples = `  rondo buckets set stock --consistency linearizable
+  rondo buckets set orders --consistency linearizable
+  rondo put stock tea '{"left":2}'
+  rondo txn '[{"bucket":"stock","get":"tea"},{"bucket":"orders","get":"17"}]'
   rondo txn '[{"bucket":"orders","put":"17","value":["tea"],"context":"none"},
     {"bucket":"stock","patch":"tea","value":{"left":{"$add":-1,"$min":0}}}]'
   rondo txn @transfer.json --return-value -o json`

@@ -13,7 +13,8 @@ import (
 
 const watchHelp = `Print the keys of a bucket, or those that start with PREFIX, and then print each
 key again when it changes, until Ctrl-C. Several changes of a key may be
-coalesced, but the latest state is always delivered, even while nodes fail.
+coalesced, but the latest state is always delivered, even while nodes fail. If
+the bucket is dropped, its keys are reported as deleted and the watch continues.
 
 -o json prints one document per line. A deleted or expired key has no values.
 
@@ -32,7 +33,7 @@ func newWatchCommand(s *shell.Session) *cobra.Command {
 		Args:    cobra.RangeArgs(1, 2),
 	}
 	limit := cmd.Flags().Int("limit", 0, "exit after printing `N` keys (default: no limit)")
-	level := cmd.Flags().String("consistency", "", "consistency `LEVEL` of the reads: local, quorum, each or all (default: the bucket's)")
+	level := cmd.Flags().String("consistency", "", "consistency `LEVEL` of the reads: local, quorum, each or all; quorum in linearizable buckets (default: the bucket's)")
 	s.AddOutputFlag(cmd.Flags(), "table", "json")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {

@@ -42,6 +42,8 @@ is running. The backup can be restored to any cluster.
 A backup is not a point-in-time snapshot: it contains each key as it was at some
 time while the backup ran, and "rondo backup list" shows that interval.
 
+To exclude the keys of a bucket, run "rondo buckets set BUCKET --backup=false".
+
 To have the cluster back itself up instead, see "rondo job".
 
 While a primary region is down, use --consistency local, and add --salvage if
@@ -53,12 +55,13 @@ URL is a directory (/dir, ./dir or file:///dir) or s3://bucket/path. S3 uses the
 usual AWS credentials and variables, such as AWS_REGION and AWS_ENDPOINT_URL.
 
 A failed or interrupted run never damages older backups, and removes the files
-that it has written.
+that it has written. If it is killed, a later run removes them.
 
 With --keep, backups that no retention rule selects are removed, both before and
-after the new one is written. Within a rule's period, such as a day, a backup
-that needs no warning is kept instead of a newer one that may miss writes or
-hold part of a transaction.
+after the new one is written. That spares the newest two, those of the last 48
+hours, and those that are being restored or are kept until a date. Within a
+rule's period, such as a day, a backup that needs no warning is kept instead of
+a newer one that may miss writes or hold part of a transaction.
 
 The user needs read access to all buckets: rondo user add backup --read '*'.
 

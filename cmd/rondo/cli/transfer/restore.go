@@ -40,7 +40,7 @@ If the manifest of the selected backup is corrupt or unreadable, nothing is
 restored: select another backup with --at. Without --at, any unreadable manifest
 stops the command.
 
-Buckets that were never used or configured get their settings from the backup.
+Buckets that do not exist, or were dropped, get their settings from the backup.
 
 A bucket whose immutable settings (n, group, resolve=merge, consistency) differ
 from those in the backup is skipped, and the exit code is 1. Other differences
@@ -84,7 +84,7 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 	r := &restorer{}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&r.at, "at", "", "use the newest backup that was complete at this `TIME`, such as 2026-12-24T14:00:00Z, or 2026-12-24 for the end of that day (default: the newest)")
+	flags.StringVar(&r.at, "at", "", "use the newest backup that was complete at this `TIME`, such as 2026-12-24T14:00:00Z, or 2026-12-24 for the end of that day in UTC (default: the newest)")
 	addRestoreFlags(flags, &r.options.RestoreRequest)
 	flags.StringVar(&r.identityPath, "identity", "", "decrypt the backup with the age private key in `FILE`")
 
