@@ -79,9 +79,12 @@ func TestLayoutIsForwarded(t *testing.T) {
 		hosts := c.formedOf(1 + fanoutForwarded)
 		time.Sleep(10 * time.Second)
 		c.net.Cut(hosts[0].ip, hosts[1].ip)
-		l := nextLayout(t, hosts[0].Layout(), 2)
-		hosts[0].adopts(l)
-		assert.LessOrEqual(t, spread(t, l, hosts...), 20*time.Millisecond)
+		for i := range 5 { // gossip alone is sometimes as fast
+			l := nextLayout(t, hosts[0].Layout(), 2+i)
+			hosts[0].adopts(l)
+			assert.LessOrEqual(t, spread(t, l, hosts...), 20*time.Millisecond, "layout %d", l.Version())
+			time.Sleep(30 * time.Millisecond)
+		}
 	})
 }
 
