@@ -72,7 +72,7 @@ func (l *List) Authenticate(name, password string) (user *User, expires time.Tim
 }
 
 // With returns a copy of the list in which a user is added or replaced. It returns an error if the user
-// is invalid, or if a limit would be exceeded.
+// is invalid or shares a password with another, or if a limit would be exceeded.
 func (l *List) With(user User) (*List, error) {
 	if err := user.validate(); err != nil {
 		return nil, err

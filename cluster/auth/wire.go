@@ -26,7 +26,8 @@ func (l *List) Encode() []byte {
 	return wire.Marshal([]byte{listVersion}, &users)
 }
 
-// Decode is the inverse of List.Encode. It accepts only the canonical encoding.
+// Decode is the inverse of List.Encode. It accepts only the canonical encoding, and only valid users
+// who share no password.
 func Decode(encoded []byte) (*List, error) {
 	if len(encoded) == 0 {
 		return newList(nil), nil
