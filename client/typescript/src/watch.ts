@@ -70,7 +70,7 @@ export class Watcher<T> {
       } else if (this.#phase === "listing" && error instanceof InvalidArgumentError) {
         // A drop of the bucket between two pages invalidates the cursor. The next stream lists the new
         // bucket, so only a repetition is a failure.
-        if (this.#listingRejected) await onError?.(error);
+        if (this.#listingRejected) await onError?.(Object.assign(error, { temporary: true }));
         this.#listingRejected = true;
       } else if (error) {
         if (!error.temporary) throw error;

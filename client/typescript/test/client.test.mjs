@@ -298,7 +298,7 @@ virtual("a watch reports only a repeated drop between two pages", async () => {
       if (!exists) break;
     }
     assert.deepEqual(existence, [true, false]);
-    assert.equal(errors.length, drops.length - 1);
+    assert.deepEqual(errors.map(({ temporary }) => temporary), drops.length === 1 ? [] : [true]);
   }
 });
 
