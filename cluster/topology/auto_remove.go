@@ -293,7 +293,7 @@ func (r *autoRemover) recordRemovalNotice(notice removalNotice) {
 	}
 	// A replacement can become due, or turn out to be blocked, while the notice stays the same.
 	previous := r.logged.Swap(removal)
-	if previous != nil && previous.BlockedBy == removal.BlockedBy {
+	if previous != nil && previous.BlockedBy == removal.BlockedBy && slices.Equal(previous.Nodes, removal.Nodes) {
 		return
 	}
 
