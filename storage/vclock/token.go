@@ -78,7 +78,8 @@ func (codec *TokenCodec) AppendEncoded(dst []byte, bucket, key string, c Context
 func (codec *TokenCodec) Decode(bucket, key, token string) (Context, error) {
 	if len(token) <= maxRevisionLen {
 		revision, err := strconv.ParseUint(token, 10, 63)
-		if err != nil {
+		hasLeadingZero := len(token) > 1 && token[0] == '0' // Encode never writes one
+		if err != nil || hasLeadingZero {
 			return Context{}, ErrToken
 		}
 		return RevisionContext(revision), nil
