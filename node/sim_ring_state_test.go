@@ -243,12 +243,16 @@ func (s *simulation) awaitRing(members []string, limit time.Duration, meanwhile 
 	}
 }
 
+// finalSettleTime is the time limit for a ring change at the end of a run. A plan may have limited
+// transfers to 1 KiB/s, and a node that rejoins after a busy run receives about 500 KiB.
+const finalSettleTime = 15 * time.Minute
+
 // endChange waits at the end of a run until no ring change is in progress. A change that waits for
 // a wiped node needs an operator: it is cancelled, and the wiped node is replaced by its successor
 // or removed.
 func (s *simulation) endChange() error {
-	if wrong := s.awaitRing(nil, settleTime, s.removeLostMembers); wrong != "" {
-		return fmt.Errorf("the ring is not settled after %v: %s", settleTime, wrong)
+	if wrong := s.awaitRing(nil, finalSettleTime, s.removeLostMembers); wrong != "" {
+		return fmt.Errorf("the ring is not settled after %v: %s", finalSettleTime, wrong)
 	}
 	if len(s.newestRing().AutoRemovedMembers()) == 0 {
 		return nil
@@ -256,8 +260,8 @@ func (s *simulation) endChange() error {
 	if out := s.await("removed members rejoin", s.notRejoining); out != "within a minute" {
 		return errors.New(out)
 	}
-	if wrong := s.awaitRing(nil, settleTime, nil); wrong != "" {
-		return fmt.Errorf("a removed member has not rejoined after %v: %s", settleTime, wrong)
+	if wrong := s.awaitRing(nil, finalSettleTime, nil); wrong != "" {
+		return fmt.Errorf("a removed member has not rejoined after %v: %s", finalSettleTime, wrong)
 	}
 	return nil
 }
