@@ -112,10 +112,11 @@ func isPeerCertificate(c *x509.Certificate) bool {
 }
 
 // IsTemporary reports whether the same request may succeed later: no node could be reached, or the
-// cluster could not serve it now. Error.Outcome says whether it may be repeated.
+// cluster could not serve it now. Error.Outcome says whether it may be repeated. The error of a watch
+// whose bucket was dropped while it reloaded the keys is temporary too, because the watch starts over.
 func IsTemporary(err error) bool {
 	if errors.Is(err, errListingRejected) {
-		return true // the watch starts over
+		return true
 	}
 	var e *Error
 	if !errors.As(err, &e) || tlsAdvice(e.Err) != "" {
