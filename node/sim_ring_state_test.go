@@ -243,27 +243,69 @@ func (s *simulation) awaitRing(members []string, limit time.Duration, meanwhile 
 	}
 }
 
-// finalSettleTime is the time limit for a ring change at the end of a run. A plan may have limited
-// transfers to 1 KiB/s, and a node that rejoins after a busy run receives about 500 KiB.
-const finalSettleTime = 15 * time.Minute
+// finalSettleTime returns the time limit for a ring change at the end of a run. It exceeds settleTime
+// only if the script has limited the transfer rate.
+func (s *simulation) finalSettleTime() time.Duration {
+	const largestTransfer = 1 << 20 // a node that rejoins after a busy run receives about half of this
 
-// endChange waits at the end of a run until no ring change is in progress. A change that waits for
-// a wiped node needs an operator: it is cancelled, and the wiped node is replaced by its successor
-// or removed.
+	var layout *ring.Layout
+	s.withClusterLocked(func() { layout = s.newestRing() })
+	if layout == nil || layout.TransferLimit() == 0 {
+		return settleTime
+	}
+	return settleTime + time.Duration(largestTransfer/layout.TransferLimit())*time.Second
+}
+
+// endChange waits at the end of a run until no ring change is in progress or about to start. A change
+// that waits for a wiped node needs an operator: it is cancelled, and the wiped node is replaced by its
+// successor or removed.
 func (s *simulation) endChange() error {
-	if wrong := s.awaitRing(nil, finalSettleTime, s.removeLostMembers); wrong != "" {
-		return fmt.Errorf("the ring is not settled after %v: %s", finalSettleTime, wrong)
+	limit := s.finalSettleTime()
+	for range len(s.hosts) + 1 { // at worst, the nodes join one at a time
+		if wrong := s.awaitRing(nil, limit, s.removeLostMembers); wrong != "" {
+			return fmt.Errorf("the ring is not settled after %v: %s", limit, wrong)
+		}
+		started, err := s.awaitAutomaticJoin()
+		if !started {
+			return err
+		}
 	}
-	if len(s.newestRing().AutoRemovedMembers()) == 0 {
-		return nil
+	return errors.New("the ring keeps changing, although all faults have ended")
+}
+
+// awaitAutomaticJoin gives the nodes that ask to join a settled ring a minute to start their change, and
+// reports whether one has started. New nodes may have to wait for an operator, so it is an error only if
+// a node that was removed automatically stays outside.
+func (s *simulation) awaitAutomaticJoin() (started bool, err error) {
+	var settled uint64
+	s.withClusterLocked(func() { settled = s.newestRing().Version() })
+
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		var missing string
+		var asking bool
+		s.withClusterLocked(func() {
+			started = s.newestRing().Version() != settled
+			missing = s.notRejoining()
+			asking = slices.ContainsFunc(s.up(), (*simHost).asksToJoin)
+		})
+		switch {
+		case started:
+			return true, nil
+		case missing == "" && !asking:
+			return false, nil
+		case time.Now().Before(deadline):
+			continue
+		case missing != "":
+			return false, errors.New("not within a minute: " + missing)
+		}
+		return false, nil
 	}
-	if out := s.await("removed members rejoin", s.notRejoining); out != "within a minute" {
-		return errors.New(out)
-	}
-	if wrong := s.awaitRing(nil, finalSettleTime, nil); wrong != "" {
-		return fmt.Errorf("a removed member has not rejoined after %v: %s", finalSettleTime, wrong)
-	}
-	return nil
+}
+
+// asksToJoin reports whether a running node asks to be added to the ring.
+func (h *simHost) asksToJoin() bool {
+	self, _ := h.running().members.Node(h.id)
+	return self.WantsToJoin
 }
 
 // notRejoining names a running node that was removed automatically and should be rejoining, but is
