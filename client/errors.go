@@ -113,7 +113,7 @@ func isPeerCertificate(c *x509.Certificate) bool {
 
 // IsTemporary reports whether the same request may succeed later: no node could be reached, or the
 // cluster could not serve it now. Error.Outcome says whether it may be repeated. The error of a watch
-// whose bucket was dropped while it reloaded the keys is temporary too, because the watch starts over.
+// whose bucket is dropped repeatedly while it reloads the keys is temporary too: the watch starts over.
 func IsTemporary(err error) bool {
 	if errors.Is(err, errListingRejected) {
 		return true

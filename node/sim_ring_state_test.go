@@ -246,7 +246,7 @@ func (s *simulation) awaitRing(members []string, limit time.Duration, meanwhile 
 // finalSettleTime returns the time limit for a ring change at the end of a run. It exceeds settleTime
 // only if the script has limited the transfer rate.
 func (s *simulation) finalSettleTime() time.Duration {
-	const largestTransfer = 1 << 20 // a node that rejoins after a busy run receives about half of this
+	const largestTransfer = 1 << 20 // bytes; a node that joins after a busy run receives about half of this
 
 	var layout *ring.Layout
 	s.withClusterLocked(func() { layout = s.newestRing() })
@@ -265,47 +265,49 @@ func (s *simulation) endChange() error {
 		if wrong := s.awaitRing(nil, limit, s.removeLostMembers); wrong != "" {
 			return fmt.Errorf("the ring is not settled after %v: %s", limit, wrong)
 		}
-		started, err := s.awaitAutomaticJoin()
-		if !started {
-			return err
+		if s.awaitAutomaticJoin() {
+			continue
 		}
+		var missing string
+		s.withClusterLocked(func() { missing = s.notRejoining() })
+		if missing != "" {
+			return errors.New(missing)
+		}
+		return nil
 	}
 	return errors.New("the ring keeps changing, although all faults have ended")
 }
 
-// awaitAutomaticJoin gives the nodes that ask to join a settled ring a minute to start their change, and
-// reports whether one has started. New nodes may have to wait for an operator, so it is an error only if
-// a node that was removed automatically stays outside.
-func (s *simulation) awaitAutomaticJoin() (started bool, err error) {
-	var settled uint64
-	s.withClusterLocked(func() { settled = s.newestRing().Version() })
+// awaitAutomaticJoin gives the nodes that wait to join a settled ring a minute to start their change, and
+// reports whether a change has started. It is no failure if none does: a new node may need an operator.
+func (s *simulation) awaitAutomaticJoin() (started bool) {
+	var settledVersion uint64
+	s.withClusterLocked(func() { settledVersion = s.newestRing().Version() })
 
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		var missing string
-		var asking bool
+	var waiting string
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		s.withClusterLocked(func() {
-			started = s.newestRing().Version() != settled
-			missing = s.notRejoining()
-			asking = slices.ContainsFunc(s.up(), (*simHost).asksToJoin)
+			waiting = cmp.Or(s.askingToJoin(), s.notRejoining())
+			layout := s.newestRing()
+			started = layout.Version() != settledVersion || layout.Phase() != ring.Stable
 		})
-		switch {
-		case started:
-			return true, nil
-		case missing == "" && !asking:
-			return false, nil
-		case time.Now().Before(deadline):
-			continue
-		case missing != "":
-			return false, errors.New("not within a minute: " + missing)
+		if started || waiting == "" {
+			return started
 		}
-		return false, nil
 	}
+	s.logEvent("no ring change has started within a minute: %s", waiting)
+	return false
 }
 
-// asksToJoin reports whether a running node asks to be added to the ring.
-func (h *simHost) asksToJoin() bool {
-	self, _ := h.running().members.Node(h.id)
-	return self.WantsToJoin
+// askingToJoin names a running node that asks to be added to the ring, and says why it is not a member yet.
+func (s *simulation) askingToJoin() string {
+	for _, h := range s.up() {
+		n := h.running()
+		if self, _ := n.members.Node(h.id); self.WantsToJoin {
+			return h.name + " asks to join: " + n.topology.NotJoinedReason()
+		}
+	}
+	return ""
 }
 
 // notRejoining names a running node that was removed automatically and should be rejoining, but is
