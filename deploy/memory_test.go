@@ -143,7 +143,8 @@ func (c *limitedCluster) transferValues(count int, value func(int) []byte) {
 		for i := range count {
 			var object api.Object
 			require.NoError(c.t, json.Unmarshal(c.send(http.MethodGet, fmt.Sprintf("/v1/kv/imported/%d?timeout=60s", i), nil), &object))
-			require.Len(c.t, object.Values, 1)
+			versions := len(object.Values) // require.Len would print the values
+			require.Equal(c.t, 1, versions, "number of versions of value %d", i)
 			require.True(c.t, bytes.Equal(value(i), object.Values[0].Data), "value %d has changed", i)
 		}
 	})
