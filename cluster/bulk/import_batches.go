@@ -80,7 +80,8 @@ func (b *batchSender) wait() error {
 
 // storeBatchWithRetries stores a batch, and retries temporary failures on each node in turn. It
 // makes at least one attempt, even if ctx has ended. The writes are blind, so a retry replaces
-// whatever an attempt with an unknown outcome has left.
+// what an attempt with an unknown outcome has stored. An attempt that is still stalled on another
+// node becomes a sibling with the same value, if the bucket keeps siblings.
 func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) error {
 	firstNode := rand.IntN(1 << 20) // spreads the batches over the nodes; Prefer wraps around
 	var deadline time.Time
