@@ -114,7 +114,9 @@ func TestInvalidKeyCancelsTransaction(t *testing.T) {
 }
 
 func TestTransactionSizeIsThatOfItsItems(t *testing.T) {
-	race.SkipSlow(t) // 4 MB can then take longer than the timeout, which this API cannot raise
+	if race.Enabled {
+		t.Skip("SKIPPED under the race detector: 4 MB then take longer than the timeout, which this API cannot raise; go test without -race runs this")
+	}
 	c := newTable(t, simpleTable)
 	for _, value := range []string{`{"B":"` + strings.Repeat("AAAA", 130_000) + `"}`, `{"S":"` + strings.Repeat(`a\"b`, 130_000) + `"}`} {
 		var puts []string
