@@ -303,23 +303,30 @@ func TestLongOpenPageDoesNotGrow(t *testing.T) {
 	b := open(t, nodes[0].URL())
 	b.prepare(`const later = setTimeout, ask = fetch
 		window.rounds = 0
-		setTimeout = (f, t, ...more) => later(f, Math.min(t, 5), ...more)
+		window.pauseAt = 50
+		setTimeout = (f, t) => {
+			if (rounds < pauseAt) return later(f, Math.min(t, 5))
+			requestAnimationFrame(() => { window.resume = f }) // after the page has drawn the round
+		}
 		fetch = (url, ...more) => {
 			if (url.includes('/v1/history')) window.rounds++
 			return ask(url, ...more)
 		}`)
 	b.do(chromedp.Navigate(nodes[0].URL() + "/?fast"))
+
+	// The page is measured while it pauses. A round between the garbage collection and the measurement
+	// would add over 300 kB.
 	size := func() (heap, elements float64) {
 		t.Helper()
+		b.until("!!window.resume")
 		_, err := chromedp.Call(b.ctx, heapprofiler.CollectGarbage, cdproto.Empty{})
 		require.NoError(t, err)
 		used, err := chromedp.Call(b.ctx, runtime.GetHeapUsage, cdproto.Empty{})
 		require.NoError(t, err)
 		return used.UsedSize, eval[float64](b, "document.querySelectorAll('*').length")
 	}
-	b.until("rounds > 50")
 	heap, elements := size()
-	b.until("rounds > 350")
+	eval[bool](b, "pauseAt += 300; resume(); delete window.resume")
 	heapThen, elementsThen := size()
 	t.Logf("300 rounds: %.0f → %.0f bytes, %.0f → %.0f elements", heap, heapThen, elements, elementsThen)
 	assert.LessOrEqual(t, heapThen, heap+5e5, "heap bytes")
