@@ -301,6 +301,14 @@ func (c *Client) With(o Options) *Client {
 	return &other
 }
 
+// WithDefaultTimeout returns a client that behaves as if Config.Timeout were timeout, unless that is set
+// already. timeout must not be negative. The result shares its connections with c.
+func (c *Client) WithDefaultTimeout(timeout time.Duration) *Client {
+	other := *c
+	other.timeout = cmp.Or(c.timeout, min(timeout, maxTimeLimit))
+	return &other
+}
+
 // Prefer returns a client that starts at node i (modulo their number) instead of a random one, and
 // shares the connections. It fails over like any client, but independently of c, and without regard
 // to Config.Region.

@@ -126,3 +126,26 @@ func TestShortContextBecomesTheTimeout(t *testing.T) {
 		})
 	}
 }
+
+func TestWithDefaultTimeoutYieldsToConfig(t *testing.T) {
+	for configured, want := range map[time.Duration]string{0: "20s", time.Second: "1s", time.Minute: "1m0s"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+				assert.Equal(t, want, r.URL.Query().Get("timeout"), "with a Config.Timeout of %v", configured)
+				success(w, r)
+			})
+			c.timeout = configured
+			assert.NoError(t, put(t.Context(), c.WithDefaultTimeout(20*time.Second)))
+		})
+	}
+}
+
+func TestWithDefaultTimeoutOutlastsTheDefaultLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(defaultTimeout + time.Second)
+			success(w, r)
+		})
+		assert.NoError(t, put(t.Context(), c.WithDefaultTimeout(2*defaultTimeout)))
+	})
+}
