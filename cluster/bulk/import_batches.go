@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -18,11 +19,12 @@ import (
 // batchSender collects records into batches, and stores up to ImportOptions.Parallel batches
 // concurrently, in no particular order. Its methods must be called from one goroutine.
 type batchSender struct {
-	importer *Import
-	requests *errgroup.Group
-	ctx      context.Context // ends when a batch fails, which stops the retries of the others
-	keys     map[string]bool // of all records that were added
-	keyBytes int             // approximate size of keys
+	importer  *Import
+	requests  *errgroup.Group
+	ctx       context.Context // ends when a batch fails, which stops the retries of the others
+	hasFailed atomic.Bool     // a batch has failed; ctx also ends on an interrupt
+	keys      map[string]bool // of all records that were added
+	keyBytes  int             // approximate size of keys
 
 	batch     []record  // not sent yet
 	batchSize int64     // memory that batch has acquired from the budget
@@ -67,7 +69,14 @@ func (b *batchSender) flush() {
 	b.requests.Go(func() error {
 		defer b.importer.budget.Release(size)
 		defer records[0].memory.Release() // a record that has any is alone in its batch
-		return b.importer.storeBatchWithRetries(b.ctx, records)
+		if b.hasFailed.Load() {
+			return nil // the round cannot complete, so an attempt would only delay its error
+		}
+		err := b.importer.storeBatchWithRetries(b.ctx, records)
+		if err != nil {
+			b.hasFailed.Store(true)
+		}
+		return err
 	})
 }
 
@@ -80,8 +89,8 @@ func (b *batchSender) wait() error {
 
 // storeBatchWithRetries stores a batch, and retries temporary failures on each node in turn. It
 // makes at least one attempt, even if ctx has ended. The writes are blind, so a retry replaces
-// what an attempt with an unknown outcome has stored. An attempt that is still stalled on another
-// node becomes a sibling with the same value, if the bucket keeps siblings.
+// what an attempt with an unknown outcome has stored. The exception is an attempt that its
+// coordinator has not replicated yet: see writeTimeout.
 func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) error {
 	firstNode := rand.IntN(1 << 20) // spreads the batches over the nodes; Prefer wraps around
 	var deadline time.Time
@@ -181,6 +190,7 @@ func (im *Import) dropExpired(records []record) []record {
 func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []record) (results []api.Result, err error) {
 	options := im.options.Write
 	bucket := im.options.Bucket
+	c = c.WithDefaultTimeout(writeTimeout)
 
 	// With a key field, the lines are new values, to which the bucket's TTL applies. Otherwise they
 	// are exported versions, which are restored with their own expiry times.

@@ -12,6 +12,12 @@ import (
 // maxAttempts is how many times in a row a request may fail before an operation gives up.
 const maxAttempts = 20
 
+// writeTimeout replaces the nodes' default timeout for writes of keys, unless the user has chosen one.
+// Bulk writes can stall a store for ten seconds and more. A coordinator stores a version before it
+// replicates it, so a retry through another owner cannot replace a stalled attempt, and both would remain
+// as siblings. Waiting avoids that unless the stall is even longer, and adds no load.
+const writeTimeout = 20 * time.Second
+
 // nodeRetry is the policy for requests to nodes.
 var nodeRetry = pacing.Retry{
 	Backoff:     pacing.Backoff{Initial: 100 * time.Millisecond, Max: 5 * time.Second, Jitter: true},

@@ -27,7 +27,8 @@ const (
 	pollInterval = time.Second
 
 	// A runner renews its lease every renewInterval, and stops working if it has failed to for
-	// leaseTime. Other nodes wait for takeoverDelay, so that its last requests have ended.
+	// leaseTime. Other nodes wait for takeoverDelay, so that it has stopped by then. Like any write that
+	// has started, one of a restore can still complete later.
 	renewInterval = 10 * time.Second
 	leaseTime     = 20 * time.Second
 	takeoverDelay = 30 * time.Second

@@ -19,7 +19,8 @@ const (
 	importParallelism = 4
 
 	// importRetryTime is how long an import retries a batch without progress. It outlasts the failover of a
-	// node, but ends before a proxy gives up on a node that neither reads nor responds.
+	// node. Together with the first and the last attempt, of up to 20 s each, it ends before the supplied
+	// proxy configurations give up on a node that neither reads nor responds, which is after 75 s.
 	importRetryTime = 30 * time.Second
 )
 

@@ -191,7 +191,7 @@ func newRootCommand(s *shell.Session) *cobra.Command {
 
 	flags := root.PersistentFlags()
 	flags.StringSliceVar(&s.Nodes, "node", nil, "`URL` or host (port 7070) of a node; give several, separated by commas, for failover (env RONDO_NODE, default "+client.DefaultNode+")")
-	flags.DurationVar(&s.Timeout, "timeout", 0, "timeout of each request, also sent to the node (default: the node's own 5s, or 15s if the node does not respond at all)")
+	flags.DurationVar(&s.Timeout, "timeout", 0, "timeout of each request, also sent to the node (default: the node's own 5s, or 15s if the node does not respond at all; 20s for the writes of import, restore and copy)")
 	s.AddCredentialFlags(root)
 
 	for _, group := range commandGroups(s) {

@@ -27,8 +27,8 @@ If the cluster is unavailable, each write is retried on every node in turn for
 --retry-for; then the import stops with exit code 4. Writes are blind (they
 carry no context), so a retry replaces the earlier attempt, but also any
 concurrent write to that key. Import only into keys that no other client is
-writing. There is one exception: if a node fails before it has replicated a
-write, that write reappears with the node, as a sibling with the same value.
+writing. If a node fails before it has replicated a write, or stalls for longer
+than --timeout (default 20s), the key can get two equal siblings.
 
 With --resume, progress is recorded in a checkpoint file, which is synced every
 second and at the end. After a crash or a power failure, the same command
