@@ -19,8 +19,8 @@ const (
 	importParallelism = 4
 
 	// importRetryTime is how long an import retries a batch without progress. It outlasts the failover of a
-	// node. Together with the first and the last attempt, of up to 20 s each, it ends before the supplied
-	// proxy configurations give up on a node that neither reads nor responds, which is after 75 s.
+	// node. If all writes time out, the first and the last attempt add up to 20 s each. That is still less
+	// than the 75 s after which the supplied proxies give up on a node that neither reads nor responds.
 	importRetryTime = 30 * time.Second
 )
 
