@@ -12,10 +12,9 @@ type ClusterHealth struct {
 	Up       int       `json:"up"`      // number of live members
 	Members  int       `json:"members"` // number of members
 	Down     []string  `json:"down"`    // names of the other members
-	// UnavailableForReads lists live members that do not count in the read quorum of some partition.
-	UnavailableForReads []string `json:"unavailable_for_reads,omitempty"`
-	FullDisks           []string `json:"full_disks,omitempty"` // live members that reject new values
-	Slow                []string `json:"slow,omitempty"`       // live members much slower than the others
+	// Impairments says which members cannot do all of their work, and why. It is never nil.
+	Impairments []Impairment `json:"impairments"`
+	Slow        []string     `json:"slow,omitempty"` // live members much slower than the others
 	// CatchingUp lists live members that were away, and may still lack writes from that time.
 	CatchingUp []string `json:"catching_up,omitempty"`
 	// ToleratedFailures is how many more members, whichever they are, can fail before a quorum is
@@ -27,6 +26,48 @@ type ClusterHealth struct {
 	NextFailureShare float64 `json:"next_failure_share"`
 	NextFailureNode  string  `json:"next_failure_node,omitempty"`
 }
+
+// Impairment is a reason why a node does not count for some requests. It is listed until its cause is gone.
+type Impairment struct {
+	Node    string   `json:"node"` // its name
+	NodeID  string   `json:"node_id"`
+	Cause   string   `json:"cause"`   // one of the Cause constants; later releases may add more
+	Affects []string `json:"affects"` // some of the Affects constants
+	Message string   `json:"message"` // what is wrong, and what to do
+	// Partitions lists the affected partitions in ascending order, for each replica count. nil means all.
+	Partitions map[int][]int `json:"partitions,omitempty"`
+	// SeenBy names the nodes that observe the impairment, and whose requests it affects. nil means that it
+	// affects the requests of all nodes.
+	SeenBy []string `json:"seen_by,omitempty"`
+}
+
+// What an impairment can affect.
+const (
+	AffectsReads        = "reads"        // the node does not count in read quorums
+	AffectsWrites       = "writes"       // it does not count in write quorums
+	AffectsLinearizable = "linearizable" // it does not count for linearizable keys and transactions
+	AffectsChanges      = "changes"      // it does not vote on changes of the ring, buckets and users
+	AffectsClients      = "clients"      // it is not ready, so clients should use other nodes
+)
+
+// The causes of impairments.
+const (
+	CauseAbstaining   = "abstaining"         // the node may have forgotten votes
+	CauseClock        = "clock"              // its clock is far from that of the majority
+	CauseDiskFailed   = "disk_failed"        // its disk returns errors
+	CauseDiskFull     = "disk_full"          // its free space is below the reserve
+	CauseDiskStalled  = "disk_stalled"       // its disk does not respond
+	CauseIsolated     = "isolated"           // it reaches too few members of its region
+	CauseNotMember    = "not_member"         // it is joining, or outside the ring
+	CauseOutOfService = "out_of_service"     // it refuses requests for another reason, such as being fenced
+	CausePacketLoss   = "large_packets_lost" // only small packets reach it, or leave it
+	CauseProvisioning = "provisioning"       // it is creating the declared buckets and users
+	CauseRecovering   = "recovering"         // it may have lost data, and has not synced since
+	CauseStarting     = "starting"           // it has no ring yet, or is looking for the other members
+	CauseStopping     = "stopping"           // it is shutting down
+	CauseUnreachable  = "unreachable"        // other nodes cannot connect to it
+	CauseUnresponsive = "unresponsive"       // it did not report its state in time
+)
 
 // Warning is a problem that needs an operator's attention. It is listed until its cause is gone.
 type Warning struct {
@@ -40,7 +81,8 @@ const (
 	WarningAutoRemoval      = "auto_removal"      // see Cluster.AutoRemoval
 	WarningBackup           = "backup"            // backups are failing, suspended, damaged or lost
 	WarningBackupLocation   = "backup_location"   // a node cannot read the location, or misses a backup there
-	WarningDiskError        = "disk_error"        // a node's disk fails reads
+	WarningClocksDisagree   = "clocks_disagree"   // no majority of the members agrees on the time
+	WarningJournalDeleted   = "journal_deleted"   // a file of a node's database was deleted within the last hour
 	WarningPeerPortBlocked  = "peer_port_blocked" // a node is alive in gossip, but accepts no connections
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user
 	WarningReadOnly         = "read_only"         // an operator has made the cluster read-only

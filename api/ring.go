@@ -24,9 +24,6 @@ type Partition struct {
 	Owners []string `json:"owners"`
 	// Pending lists the owners after the ring change in progress; nil if they do not change.
 	Pending []string `json:"pending,omitempty"`
-	// UnavailableForReads lists live owners that do not count in read quorums, because they are recovering or
-	// do not respond.
-	UnavailableForReads []string `json:"unavailable_for_reads,omitempty"`
 }
 
 // RingChange is a requested change of the ring. Nodes are given by name or id.

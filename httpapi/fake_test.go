@@ -541,8 +541,9 @@ func (f *replica) Formed() <-chan struct{} { return f.formed }
 func (f *replica) PauseReason() string { return "" }
 
 func (f *replica) ReadOnlyReason() string { return ring.ReadOnlyReason(f.Layout()) }
-func (f *replica) Warnings(context.Context) []api.Warning {
-	return []api.Warning{{Code: api.WarningUDPBlocked, Nodes: []string{"n1"}, Message: "UDP is blocked."}}
+
+func (f *replica) Survey(context.Context, time.Duration) (api.Cluster, []api.Impairment, []api.Warning) {
+	return f.Cluster(), []api.Impairment{}, []api.Warning{{Code: api.WarningUDPBlocked, Nodes: []string{"n1"}, Message: "UDP is blocked."}}
 }
 
 func (f *replica) Cluster() api.Cluster {

@@ -109,10 +109,6 @@ func (r *fakeRing) CancelChange(ctx context.Context) (uint64, error) {
 func (r *fakeRing) Progress(context.Context) *api.RingProgress { return r.progress }
 func (r *fakeRing) Local() *api.RingProgress                   { return r.progress }
 
-func (r *fakeRing) RecoveringOwners(context.Context) func(*ring.Layout, ring.ReplicaGroup) []ring.NodeID {
-	return func(*ring.Layout, ring.ReplicaGroup) []ring.NodeID { return nil }
-}
-
 func (r *fakeRing) SafeToStop(ctx context.Context, node string) (api.SafeToStop, error) {
 	if r.safe != nil {
 		return r.safe(ctx, node)

@@ -185,17 +185,8 @@ func (in *instance) sampleClusterState(s *history.ClusterState, store *storage.S
 	s.DiskFull = store.Full
 	s.Loss = store.DataLoss
 	// Partitions that a node gains or hands over are also excluded from read quorums, but it has lost nothing.
-	if store.Restored && s.Stable && in.ownsRecoveringGroup() {
+	if store.Restored && s.Stable && len(in.ownedRecoveringGroups(in.members.Membership.Layout())) > 0 {
 		s.Loss = "its data directory is an old copy"
 	}
 	s.Damaged = store.CorruptObjects + uint64(in.repairer.RepairTotals().DamagedObjects)
-}
-
-// ownsRecoveringGroup reports whether a replica group that this node owns is excluded from read quorums.
-// The node must have a ring.
-func (in *instance) ownsRecoveringGroup() bool {
-	layout := in.members.Membership.Layout()
-	return slices.ContainsFunc(in.repairer.RecoveringGroups(), func(group ring.ReplicaGroup) bool {
-		return group.Partition < layout.Partitions() && layout.Owns(in.store.NodeID(), group.Partition, group.N)
-	})
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -28,10 +29,9 @@ func TestHealthOnAFullDisk(t *testing.T) {
 	c.await(30*time.Second, "a report of the full disk", func() error {
 		v = api.ClusterHealth{}
 		status := c.get(c.url("n1")+"/v1/cluster/health", &v)
-		return errors.Join(poll.Equal(200, status), poll.Expect(len(v.FullDisks) > 0, "got %+v", v))
+		return errors.Join(poll.Equal(200, status), poll.Expect(slices.Equal(causesIn(v), []string{"n3 disk_full"}), "got %+v", v))
 	})
 	assert.Equal(t, "degraded", v.Status)
-	assert.Equal(t, []string{"n3"}, v.FullDisks)
 }
 
 // A node that deletes what it has handed over in a ring change has not lost data.

@@ -112,6 +112,12 @@ var instanceMetrics = metrics.Table[*instance]{
 			ready, _ := in.Ready()
 			return ready
 		}),
+	metrics.Series(metrics.Membership.Gauge("rondo_impaired", "1 for each impairment that this node has, or observes in another member, by member and cause. Absent if there is none."),
+		func(in *instance, emit metrics.Emit) {
+			for _, impairment := range in.knownImpairments() {
+				emit(1, "member", in.names.UniqueName(ring.NodeID(impairment.NodeID)), "cause", impairment.Cause)
+			}
+		}),
 	metrics.Series(metrics.Membership.Gauge("rondo_warnings", "Warnings of GET /v1/cluster/health that this node observes itself, by code."),
 		func(in *instance, emit metrics.Emit) {
 			for code, count := range in.countLocalWarnings() {

@@ -339,6 +339,7 @@ func (in *instance) buildTopology() (err error) {
 		AcceptLoss:   in.config.AcceptLoss,
 		AutoReplace:  in.config.AutoReplace,
 		AutoRemove:   in.config.AutoRemove,
+		Impairments:  in.knownImpairments,
 		OutOfService: in.members.OutOfService,
 
 		AwaitEpochCheck: in.members.AwaitEpochCheck,

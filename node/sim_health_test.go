@@ -24,6 +24,14 @@ func (a *apiTest) healthSeenBy(node string) api.ClusterHealth {
 	return decodeResponse[api.ClusterHealth](a.t, a.ok(node, http.MethodGet, "cluster/health", ""))
 }
 
+// causesIn lists the impairments of a summary, as in "n2 disk_full".
+func causesIn(summary api.ClusterHealth) (causes []string) {
+	for _, impairment := range summary.Impairments {
+		causes = append(causes, impairment.Node+" "+impairment.Cause)
+	}
+	return causes
+}
+
 // wantOnlyWarning requires that every node reports exactly this warning.
 func (a *apiTest) wantOnlyWarning(code, text string, nodes ...string) {
 	a.t.Helper()
@@ -183,7 +191,7 @@ func TestSafeToStopAskedOfAnUnreachableNode(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "closed n2", "wait 20s"}, func(t *testing.T, a *apiTest) {
 		response := a.call("n2", http.MethodGet, "cluster/safe-to-stop?node=n1", "")
 		assert.Equal(t, http.StatusConflict, response.Status)
-		assert.Contains(t, response.Body, "n3 cannot connect to n2")
+		assert.Contains(t, response.Body, "n2, as seen by n3: it cannot be reached")
 
 		a.ok("n2", http.MethodGet, "cluster/safe-to-stop?node=n2", "")
 	})
@@ -204,13 +212,15 @@ func TestAdviceForNodeDownAndFullDisk(t *testing.T) {
 }
 
 // The nodes are up and have lost nothing, so nothing else in the health report explains the failures.
-func TestUnreadableDisksAreAWarning(t *testing.T) {
+func TestUnreadableDisksAreAnOutage(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "puts n1 k 4 v w=all"}, func(t *testing.T, a *apiTest) {
 		a.do("drain n2 n3", "start n2 n3", "wait 3s") // moves the keys into tables
 		a.do("unreadable n2 n3 for 10s")
 		a.want("gets n1 k 4", "4 times 503 quorum_unavailable")
 		a.do("wait 2s")
-		a.wantOnlyWarning(api.WarningDiskError, "On n2 and n3: the disk fails reads", "n2", "n3")
+		summary := a.healthSeenBy("n1")
+		assert.Equal(t, health.Unavailable, summary.Status)
+		assert.Equal(t, []string{"n2 disk_failed", "n3 disk_failed"}, causesIn(summary))
 
 		a.do("wait 30s")
 		a.wantHealthyWithoutWarnings()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
@@ -21,49 +22,26 @@ var _ httpapi.Node = (*instance)(nil)
 
 // Ready reports whether the node is in the ring and can serve, and if not, why.
 func (in *instance) Ready() (bool, string) {
-	ok, why := in.ready()
-	if losses := in.unresolvedLossIDs(); !ok && len(losses) > 0 {
+	impairments := in.impairments()
+	first := slices.IndexFunc(impairments, health.AffectsClients)
+	if first < 0 {
+		return true, ""
+	}
+	why := impairments[first].Message
+	if losses := in.unresolvedLossIDs(); len(losses) > 0 {
 		why += fmt.Sprintf(`; data that other replicas have is recovered automatically, so wait first; to give up data that no other node has: POST /v1/node?node=%s {"accept_loss":%q} (rondo accept-loss %s --node %s)`, url.QueryEscape(in.nodeName(in.store.NodeID())), losses[0], losses[0], in.advertised.http)
 	}
-	return ok, why
-}
-
-func (in *instance) ready() (bool, string) {
-	if in.draining.Load() {
-		return false, "the node is stopping"
-	}
-	select {
-	case <-in.formed:
-	default:
-		if in.Layout() != nil {
-			return false, "discovering the other members of the ring"
-		}
-	}
-	if ok, why := in.members.Ready(); !ok {
-		return false, why
-	}
-	if n := in.repairer.RecoveringPartitions(); n > 0 {
-		why := fmt.Sprintf("recovering from data loss or a restored copy: %d partitions are excluded from read quorums until they have synced with every other owner", n)
-		for _, o := range in.members.Nodes() {
-			if o.Health == gossip.Dead && len(in.repairer.StopRisks(o.ID)) > 0 {
-				why += fmt.Sprintf("; %s is dead: bring it back, or remove or replace it", in.nodeName(o.ID))
-			}
-		}
-		return false, why
-	}
-	return in.provisioner.Ready()
+	return false, why
 }
 
 // ReadyWithoutQuorum implements httpapi.Node. Recovery and provisioning do not count against the node,
-// because they may be waiting for the same members as its quorums.
+// because they may be waiting for the same members as its quorums. With a wrong clock, it goes by the time
+// that it has learned from them.
 func (in *instance) ReadyWithoutQuorum() bool {
-	select {
-	case <-in.formed:
-	default:
-		return false
-	}
-	isStoreUsable := in.Layout() != nil && in.store.Healthy() == nil
-	return isStoreUsable && !in.draining.Load() && in.members.IsServingMember()
+	tolerated := []string{api.CauseIsolated, api.CauseRecovering, api.CauseProvisioning, api.CauseClock}
+	return !slices.ContainsFunc(in.impairments(), func(impairment api.Impairment) bool {
+		return health.AffectsClients(impairment) && !slices.Contains(tolerated, impairment.Cause)
+	})
 }
 
 // unresolvedLossIDs returns the IDs of the unresolved losses that an operator can accept. They

@@ -12,7 +12,7 @@ import (
 )
 
 // healthReportMethod asks a node for the problems that only it can know about.
-var healthReportMethod = rpc.Method[struct{}, health.Report]{ID: rpc.HealthReport, Timeout: time.Second}
+var healthReportMethod = rpc.Method[struct{}, health.Report]{ID: rpc.HealthReport}
 
 // ownWarnings lists the problems of this node itself. It must be cheap, and not block. A message says
 // what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset.
@@ -20,12 +20,6 @@ func (in *instance) ownWarnings() []api.Warning {
 	var warnings []api.Warning
 	if problem := in.jobs.AccessProblem(); problem != "" {
 		warnings = append(warnings, api.Warning{Code: api.WarningBackupLocation, Message: problem})
-	}
-	if in.store.HasFailingRead() {
-		warnings = append(warnings, api.Warning{
-			Code:    api.WarningDiskError,
-			Message: "the disk fails reads, so quorum requests for the affected keys need enough other replicas; check the disk or volume.",
-		})
 	}
 	for _, variable := range in.config.UnknownVariables {
 		warnings = append(warnings, api.Warning{
@@ -45,7 +39,13 @@ const peerPortBlockedAfter = 12 * time.Second
 
 func (in *instance) healthReport() health.Report {
 	self := in.store.NodeID()
-	report := health.Report{Node: in.nodeName(self), ID: string(self), Warnings: in.ownWarnings()}
+	report := health.Report{
+		Node:        in.nodeName(self),
+		ID:          string(self),
+		Impairments: in.impairments(),
+		Observed:    in.observedImpairments(),
+		Warnings:    in.ownWarnings(),
+	}
 	for _, n := range in.members.Nodes() {
 		if in.members.UDPBlocked(n.ID) {
 			report.UDPBlocked = append(report.UDPBlocked, string(n.ID))
@@ -61,16 +61,18 @@ func (in *instance) handleHealthReport(context.Context, ring.NodeID, struct{}) (
 	return in.healthReport(), nil
 }
 
-// Warnings lists the warnings of the cluster, and of all nodes that respond. The health summary itself
-// names the members that do not.
-func (in *instance) Warnings(ctx context.Context) []api.Warning {
+// Survey implements httpapi.Node.
+func (in *instance) Survey(ctx context.Context, timeout time.Duration) (api.Cluster, []api.Impairment, []api.Warning) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	var reports []health.Report
 	for _, result := range healthReportMethod.Survey(ctx, in.rpc, in.nodesToQuery(), struct{}{}) {
 		if result.Err == nil {
 			reports = append(reports, result.Response)
 		}
 	}
-	return in.warningsFrom(reports)
+	cluster := in.Cluster()
+	return cluster, health.Impairments(&cluster, string(in.store.NodeID()), reports), in.warningsFrom(reports)
 }
 
 // countLocalWarnings counts, by code, the warnings that this node knows without asking others. It
@@ -80,7 +82,8 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningAutoRemoval:      0,
 		api.WarningBackup:           0,
 		api.WarningBackupLocation:   0,
-		api.WarningDiskError:        0,
+		api.WarningClocksDisagree:   0,
+		api.WarningJournalDeleted:   0,
 		api.WarningPeerPortBlocked:  0,
 		api.WarningProvisioning:     0,
 		api.WarningReadOnly:         0,

@@ -173,7 +173,7 @@ func (c *Coordinator) checkCanLead(t *target) error {
 	if err := c.store.CheckRecovered(t.replicaGroup()); err != nil {
 		return err
 	}
-	return c.replica.CheckBallot(register.FirstBallot(t.layout.Version()))
+	return c.replica.CheckCanVote(t.layout)
 }
 
 // knownLeader returns the highest promise that this node knows for the key's replica group under

@@ -22,24 +22,30 @@ const (
 	Unformed    = "unformed"    // there is no ring yet
 )
 
-// Evaluate computes the health summary from the membership, the ring, and the recent metrics of each
-// node. The result applies to buckets with the default n and quorums. A node that is missing from
-// nodes, or has not responded, counts as neither full, slow nor catching up. The caller adds the
-// warnings.
-func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api.ClusterHealth {
+// Evaluate computes the health summary from the membership, the ring, the result of Impairments, and the
+// recent metrics of each node. The result applies to buckets with the default n and quorums. A node that is
+// missing from nodes counts as neither slow nor catching up. The caller adds the warnings.
+func Evaluate(cluster *api.Cluster, ring *api.Ring, impairments []api.Impairment, nodes []api.NodeHistory) api.ClusterHealth {
 	recent := map[string]*api.HistoryPoint{} // by node ID
 	for _, node := range nodes {
 		recent[node.ID] = node.Now
 	}
 	e := evaluation{
-		ClusterHealth: api.ClusterHealth{Down: []string{}},
+		ClusterHealth: api.ClusterHealth{Down: []string{}, Impairments: impairments},
+		fails:         map[string]bool{},
 		regions:       newRegions(cluster),
 		aliveNow:      map[string]bool{},
 		aliveAfter:    map[string]bool{},
 	}
 	for _, member := range cluster.Members {
-		e.addMember(member, recent[member.ID])
+		e.addMember(member)
 	}
+	for _, impairment := range impairments {
+		if e.aliveNow[impairment.NodeID] || e.aliveAfter[impairment.NodeID] {
+			e.impairedUp = append(e.impairedUp, impairment)
+		}
+	}
+	e.fullDisks = nodesWith(e.impairedUp, api.CauseDiskFull)
 	if len(ring.Partitions) == 0 || e.Members == 0 {
 		e.Status = Unformed
 		e.Message = "Not ready: no ring has formed yet; a new cluster needs all of its --founders (RONDO_FOUNDERS)."
@@ -48,7 +54,6 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 
 	e.Slow = slowNodes(cluster.Members, recent)
 	e.assessQuorums(ring)
-	e.collectUnavailableForReads(ring)
 	e.collectCatchingUp(cluster.Members, nodes)
 	if cluster.Fenced {
 		e.Status = Unavailable
@@ -90,12 +95,17 @@ type evaluation struct {
 	majorityMessage string   // see api.Cluster.MajorityMessage
 
 	hasConflict bool // another ring has the same cluster name
-	readsFail   bool // some partition has no read quorum
-	writesFail  bool // some partition has no write quorum
+
+	impairedUp []api.Impairment // those of the nodes that are not down
+	fullDisks  []string         // their nodes with api.CauseDiskFull
+	fails      map[string]bool  // the QuorumKinds that some partition has lost
 }
 
-// addMember counts one member. recent is nil if its metrics are unknown.
-func (e *evaluation) addMember(member api.Member, recent *api.HistoryPoint) {
+// QuorumKinds lists the values of api.Impairment.Affects that stand for a quorum of a key's owners.
+var QuorumKinds = [...]string{api.AffectsReads, api.AffectsWrites, api.AffectsLinearizable}
+
+// addMember counts one member.
+func (e *evaluation) addMember(member api.Member) {
 	isOwner := member.State == "member" || member.State == "leaving" || member.State == "lost"
 	if !isOwner && member.State != "joining" {
 		return
@@ -111,9 +121,6 @@ func (e *evaluation) addMember(member api.Member, recent *api.HistoryPoint) {
 		return
 	}
 
-	if recent != nil && recent.FullDisks > 0 {
-		e.FullDisks = append(e.FullDisks, member.Name)
-	}
 	if isOwner {
 		e.Up++
 		e.aliveNow[member.Name] = true
@@ -126,17 +133,29 @@ func (e *evaluation) addMember(member api.Member, recent *api.HistoryPoint) {
 }
 
 // assessQuorums computes the share of partitions without a quorum, and finds the node whose failure
-// would increase that share most.
+// would increase that share most. A load balancer may pick any ready node, so a quorum must hold for each of
+// them as the coordinator.
 func (e *evaluation) assessQuorums(ring *api.Ring) {
+	byCoordinator := map[string]exclusions{"": exclusionsFor("", e.impairedUp)}
+	for _, impairment := range e.impairedUp {
+		for _, observer := range impairment.SeenBy {
+			if byCoordinator[observer] == nil {
+				byCoordinator[observer] = exclusionsFor(observer, e.impairedUp)
+			}
+		}
+	}
+
 	unavailable := 0
 	dependsOn := map[string]int{} // by node: partitions that would lose their quorum without it
 	e.ToleratedFailures = math.MaxInt
 	for _, partition := range ring.Partitions {
 		weakest := quorumMargin{spare: math.MaxInt}
-		e.assessOwnerSet(&weakest, partition.Owners, partition.UnavailableForReads, e.aliveNow)
-		if partition.Pending != nil && ring.Phase == "joint" {
-			// The joint phase needs a quorum of the old owners and one of the new owners.
-			e.assessOwnerSet(&weakest, partition.Pending, partition.UnavailableForReads, e.aliveAfter)
+		for _, excluded := range byCoordinator {
+			e.assessOwnerSet(&weakest, partition.ID, partition.Owners, excluded, e.aliveNow)
+			if partition.Pending != nil && ring.Phase == "joint" {
+				// The joint phase needs a quorum of the old owners and one of the new owners.
+				e.assessOwnerSet(&weakest, partition.ID, partition.Pending, excluded, e.aliveAfter)
+			}
 		}
 
 		e.ToleratedFailures = min(e.ToleratedFailures, max(weakest.spare, -1))
@@ -179,81 +198,54 @@ func (m *quorumMargin) include(replicas []string, spare int) {
 	}
 }
 
-// assessOwnerSet adds the read and the write quorum of one set of owners to weakest. An unreadable
-// node does not count for reads, and a node with a full disk does not count for writes.
-func (e *evaluation) assessOwnerSet(weakest *quorumMargin, owners, unreadable []string, alive map[string]bool) {
+// assessOwnerSet adds each kind of quorum of one set of owners to weakest.
+func (e *evaluation) assessOwnerSet(weakest *quorumMargin, partition int, owners []string, excluded exclusions, alive map[string]bool) {
 	owners = e.regions.quorumOwners(owners)
 	if len(owners) == 0 {
 		// The ring change removes every region that is primary now.
 		return
 	}
 
-	readers, spare := availableReplicas(owners, unreadable, alive)
-	weakest.include(readers, spare)
-	if spare < 0 {
-		e.readsFail = true
+	for _, kind := range QuorumKinds {
+		replicas, spare := excluded.availableReplicas(kind, partition, owners, alive)
+		weakest.include(replicas, spare)
+		if spare < 0 {
+			e.fails[kind] = true
+		}
 	}
-
-	writers, spare := availableReplicas(owners, e.FullDisks, alive)
-	weakest.include(writers, spare)
-	if spare < 0 {
-		e.writesFail = true
-	}
-}
-
-// collectUnavailableForReads lists the nodes that are up, but do not count for reads in some partition.
-func (e *evaluation) collectUnavailableForReads(ring *api.Ring) {
-	for _, partition := range ring.Partitions {
-		e.UnavailableForReads = append(e.UnavailableForReads, partition.UnavailableForReads...)
-	}
-	slices.Sort(e.UnavailableForReads)
-	e.UnavailableForReads = slices.DeleteFunc(slices.Compact(e.UnavailableForReads), func(name string) bool {
-		return slices.Contains(e.Down, name)
-	})
 }
 
 // collectCatchingUp lists the members that are catching up, unless they have a worse problem.
 func (e *evaluation) collectCatchingUp(members []api.Member, nodes []api.NodeHistory) {
+	recovering := nodesWith(e.impairedUp, api.CauseRecovering)
 	catchingUp := map[string]bool{} // by node ID
 	for _, node := range nodes {
 		catchingUp[node.ID] = node.CatchingUp
 	}
 	for _, member := range members {
-		if catchingUp[member.ID] && e.aliveNow[member.ID] && !slices.Contains(e.UnavailableForReads, member.Name) {
+		if catchingUp[member.ID] && e.aliveNow[member.ID] && !slices.Contains(recovering, member.Name) {
 			e.CatchingUp = append(e.CatchingUp, member.Name)
 		}
 	}
 }
 
-// availableReplicas returns the owners that are alive and not excluded, and how many of them may
-// fail before they are no longer a majority of all owners. spare is negative if they are not one.
-func availableReplicas(owners, excluded []string, alive map[string]bool) (available []string, spare int) {
-	for _, owner := range owners {
-		if alive[owner] && !slices.Contains(excluded, owner) {
-			available = append(available, owner)
-		}
-	}
-	majority := len(owners)/2 + 1
-	return available, len(available) - majority
-}
-
 // summarize sets the state and the message.
 func (e *evaluation) summarize(ring *api.Ring) {
-	problems, down := e.describeProblems()
+	problems, down, details := e.describeProblems()
 	if e.hasConflict {
 		problems = append(problems, "another ring has the same cluster name")
 	}
 	causes := strings.Join(problems, ", and ")
 	if e.regions.isMultiRegion() {
-		if local := e.regions.describeLocalAvailability(ring, e.aliveNow, e.FullDisks); local != "" {
+		if local := e.regions.describeLocalAvailability(ring, e.aliveNow, exclusionsFor("", e.impairedUp)); local != "" {
 			causes += "; " + local
 		}
 	}
 
 	switch {
 	case e.UnavailableShare > 0:
-		failing := affectedRequestKinds(e.readsFail, e.writesFail)
-		if e.regions.isMultiRegion() && e.readsFail && e.writesFail {
+		failing := affectedRequestKinds(e.fails)
+		if e.regions.isMultiRegion() && e.fails[api.AffectsReads] && e.fails[api.AffectsWrites] {
 			failing = "quorum and linearizable requests"
 		}
 		e.Status = Unavailable
@@ -274,7 +266,7 @@ func (e *evaluation) summarize(ring *api.Ring) {
 
 	default:
 		// Recovering nodes still accept writes, and nodes with full disks still serve reads.
-		atRisk := affectedRequestKinds(len(e.UnavailableForReads) > 0, len(e.FullDisks) > 0)
+		atRisk := affectedRequestKinds(e.impairedKinds())
 		working := atRisk
 		if e.regions.isMultiRegion() {
 			working = "quorum and linearizable requests"
@@ -285,45 +277,69 @@ func (e *evaluation) summarize(ring *api.Ring) {
 		if len(needed) > 0 {
 			e.Message += " Start or reconnect " + nameList(needed) + "; to replace a node that has lost its data, start an empty node with the same name."
 		}
-		if len(e.FullDisks) > 0 {
+		if len(e.fullDisks) > 0 {
 			e.Message += " Enlarge " + fullDiskAdvice + "."
 		}
 	}
+	e.Message += details
+}
+
+// impairedKinds returns the QuorumKinds for which some node does not count although it is up.
+func (e *evaluation) impairedKinds() map[string]bool {
+	kinds := map[string]bool{}
+	for _, impairment := range e.impairedUp {
+		for _, kind := range QuorumKinds {
+			if slices.Contains(impairment.Affects, kind) {
+				kinds[kind] = true
+			}
+		}
+	}
+	return kinds
 }
 
 // fullDiskAdvice follows the word "enlarge".
 const fullDiskAdvice = "each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space)"
 
 // describeProblems describes what is wrong. down lists the nodes that are down, except for those in an
-// unreachable region.
-func (e *evaluation) describeProblems() (problems, down []string) {
+// unreachable region, and those for which peers know a cause. details has sentences about the impairments.
+func (e *evaluation) describeProblems() (problems, down []string, details string) {
 	problems, down = e.regions.describeProblems(e.Down)
+
+	// Leave out what only says again that nodes are down.
+	impairments := slices.DeleteFunc(slices.Clone(e.Impairments), func(impairment api.Impairment) bool {
+		if impairment.Cause == api.CauseIsolated {
+			return len(e.Down) > 0
+		}
+		return impairment.Cause == api.CauseUnreachable && slices.Contains(e.Down, impairment.Node)
+	})
+	for _, impairment := range impairments {
+		if impairment.SeenBy != nil {
+			down = slices.DeleteFunc(slices.Clone(down), func(name string) bool { return name == impairment.Node })
+		}
+	}
+
 	if len(down) > 0 {
 		problems = append(problems, humanize.AndList(down)+isOrAre(down)+"down")
 	}
-	if len(e.UnavailableForReads) > 0 {
-		problems = append(problems, humanize.AndList(e.UnavailableForReads)+" cannot serve quorum reads (recovering or unreachable)")
-	}
+	impaired, details := describeImpairments(impairments)
+	problems = append(problems, impaired...)
 	if len(e.CatchingUp) > 0 {
 		problems = append(problems, humanize.AndList(e.CatchingUp)+isOrAre(e.CatchingUp)+"catching up on missed writes")
 	}
-	if len(e.FullDisks) > 0 {
-		disks := "the disks of "
-		if len(e.FullDisks) == 1 {
-			disks = "the disk of "
-		}
-		problems = append(problems, disks+humanize.AndList(e.FullDisks)+isOrAre(e.FullDisks)+"full")
-	}
-	return problems, down
+	return problems, down, details
 }
 
-// affectedRequestKinds names the affected quorum requests: reads, writes, or both.
-func affectedRequestKinds(reads, writes bool) string {
+// affectedRequestKinds names a set of QuorumKinds. An empty set stands for all of them.
+func affectedRequestKinds(kinds map[string]bool) string {
+	reads := kinds[api.AffectsReads]
+	writes := kinds[api.AffectsWrites]
 	switch {
 	case reads && !writes:
 		return "quorum reads"
 	case writes && !reads:
 		return "quorum writes"
+	case !reads && kinds[api.AffectsLinearizable]:
+		return "linearizable requests"
 	}
 	return "quorum reads and writes"
 }
@@ -331,13 +347,13 @@ func affectedRequestKinds(reads, writes bool) string {
 // describeRemedy tells the operator how to restore the quorums. down excludes nodes in unreachable
 // regions.
 func (e *evaluation) describeRemedy(down []string) string {
-	others := len(e.UnavailableForReads) + len(e.FullDisks) // up, but not counting for a quorum
+	isOnlyAboutDown := len(e.impairedKinds()) == 0
 
 	// A region stays unreachable while a rebuild replaces its members, and needs no failover then.
 	isDroppingMembers := len(e.awaited) < len(e.Down)
 	isAboutMajority := e.majorityMessage != "" && (isDroppingMembers || !e.regions.isAnyPrimaryUnreachable())
 	switch {
-	case isAboutMajority && len(e.FullDisks) > 0: // a full disk can block a rebuild
+	case isAboutMajority && len(e.fullDisks) > 0: // a full disk can block a rebuild
 		return "first enlarge each full volume, or delete other files on it; " + e.majorityMessage
 	case isAboutMajority:
 		return e.majorityMessage
@@ -345,19 +361,19 @@ func (e *evaluation) describeRemedy(down []string) string {
 		return cmp.Or(e.majorityMessage, "reconnect the region, and bring the other nodes back")
 	case e.regions.isAnyPrimaryUnreachable():
 		return fmt.Sprintf(`reconnect the region or, if it is permanently lost and not just cut off from this node, preview a forced failover with POST /v1/cluster/ring and the body {"promote":%q,"force":true,"dry_run":true}`, e.regions.failoverCandidate())
-	case len(down) == 1 && others == 0:
+	case len(down) == 1 && isOnlyAboutDown:
 		return "bring it back"
-	case len(down) == 2 && others == 0:
+	case len(down) == 2 && isOnlyAboutDown:
 		return "bring one of them back"
-	case len(down) > 0 && len(e.FullDisks) > 0:
+	case len(down) > 0 && len(e.fullDisks) > 0:
 		// Their return may not be enough, and a node that shares a full disk cannot even start.
 		return "bring " + humanize.AndList(down) + " back, and enlarge " + fullDiskAdvice
 	case len(down) > 0:
 		return "bring " + humanize.AndList(down) + " back"
-	case len(e.UnavailableForReads) == 0:
+	case len(e.fullDisks) > 0:
 		return "enlarge " + fullDiskAdvice
 	}
-	return "see the reason in GET /v1/node?node=" + e.UnavailableForReads[0]
+	return "the quorums return automatically once the cause is gone"
 }
 
 func isOrAre(names []string) string {

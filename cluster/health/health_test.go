@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -34,7 +35,13 @@ func clusterOf(health string) (*api.Cluster, *api.Ring) {
 }
 
 // of returns the verdict when no node reports recent activity.
-func of(cluster *api.Cluster, ring *api.Ring) api.ClusterHealth { return Evaluate(cluster, ring, nil) }
+func of(cluster *api.Cluster, ring *api.Ring) api.ClusterHealth {
+	return Evaluate(cluster, ring, nil, nil)
+}
+
+func impaired(node, cause string, affects ...string) api.Impairment {
+	return api.Impairment{Node: node, NodeID: "id-" + node, Cause: cause, Affects: affects, Message: "details"}
+}
 
 func TestHealths(t *testing.T) {
 	tests := []struct {
@@ -64,18 +71,13 @@ func TestHealths(t *testing.T) {
 // has lost its disk.
 func TestHealthCountsRecoveringNodes(t *testing.T) {
 	for test, want := range map[string]string{
-		"aad n2": "Unavailable: quorum reads fail for all keys: n3 is down, and n2 cannot serve quorum reads (recovering or unreachable); bring n3 back.",
-		"aad n3": "Degraded: n3 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n3; to replace a node that has lost its data, start an empty node with the same name.",
-		"aaa n2": "Degraded: n2 cannot serve quorum reads (recovering or unreachable); quorum reads continue; one more failure may stop quorum reads for all keys.",
+		"aad n2": "Unavailable: quorum reads fail for all keys: n3 is down, and n2 is recovering; bring n3 back. On n2: details.",
+		"aaa n2": "Degraded: n2 is recovering; quorum reads continue; one more failure may stop quorum reads for all keys. On n2: details.",
 	} {
 		health, mute, _ := strings.Cut(test, " ")
 		cluster, ring := clusterOf(health)
-		for p := range ring.Partitions {
-			ring.Partitions[p].UnavailableForReads = []string{mute}
-		}
-		if v := of(cluster, ring); v.Message != want {
-			t.Errorf("%s:\ngot  %s\nwant %s", test, v.Message, want)
-		}
+		impairments := []api.Impairment{impaired(mute, api.CauseRecovering, api.AffectsReads)}
+		assert.Equal(t, want, Evaluate(cluster, ring, impairments, nil).Message, test)
 	}
 }
 
@@ -88,19 +90,14 @@ func TestHealthCountsFullDisks(t *testing.T) {
 		"ada n1 n3": "Unavailable: quorum writes fail for all keys: n2 is down, and the disks of n1 and n3 are full; bring n2 back, and enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
 		"aaa n1 n2": "Unavailable: quorum writes fail for all keys: the disks of n1 and n2 are full; enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
 		"add n1":    "Unavailable: quorum reads and writes fail for all keys: n2 and n3 are down, and the disk of n1 is full; bring n2 and n3 back, and enlarge each full volume, or delete other files on it, or delete keys with DELETE /v1/kv/BUCKET/KEY (which needs some free space).",
-		"aad n3":    "Degraded: n3 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n3; to replace a node that has lost its data, start an empty node with the same name.",
 	} {
 		health, full, _ := strings.Cut(test, " ")
 		cluster, ring := clusterOf(health)
-		var nodes []api.NodeHistory
+		var impairments []api.Impairment
 		for _, name := range strings.Fields(full) {
-			nodes = append(nodes, api.NodeHistory{
-				Node: name, ID: "id-" + name, Now: &api.HistoryPoint{FullDisks: 1},
-			})
+			impairments = append(impairments, impaired(name, api.CauseDiskFull, api.AffectsWrites))
 		}
-		if v := Evaluate(cluster, ring, nodes); v.Message != want {
-			t.Errorf("%s:\ngot  %s\nwant %s", test, v.Message, want)
-		}
+		assert.Equal(t, want, Evaluate(cluster, ring, impairments, nil).Message, test)
 	}
 }
 
@@ -108,8 +105,8 @@ func TestHealthCountsFullDisks(t *testing.T) {
 func TestAdviceForRebuildWithFullDisk(t *testing.T) {
 	cluster, ring := clusterOf("add")
 	cluster.MajorityMessage = "wait for the rebuild"
-	nodes := []api.NodeHistory{{Node: "n1", ID: "id-n1", Now: &api.HistoryPoint{FullDisks: 1}}}
-	assert.Contains(t, Evaluate(cluster, ring, nodes).Message, "first enlarge each full volume, or delete other files on it; wait for the rebuild")
+	full := []api.Impairment{impaired("n1", api.CauseDiskFull, api.AffectsWrites)}
+	assert.Contains(t, Evaluate(cluster, ring, full, nil).Message, "first enlarge each full volume, or delete other files on it; wait for the rebuild")
 }
 
 // A node is slow only relative to the others.
@@ -132,7 +129,7 @@ func TestSlowNodes(t *testing.T) {
 				ID: cluster.Members[i].ID, Now: &api.HistoryPoint{SyncMS: ms, ReadP99MS: 1},
 			})
 		}
-		v := Evaluate(cluster, ring, nodes)
+		v := Evaluate(cluster, ring, nil, nodes)
 		got := strings.Join(v.Slow, " ")
 		assert.Equal(t, test.want, got, "%v", test.ms)
 		assert.Equal(t, Healthy, v.Status, "%v", test.ms)
@@ -251,7 +248,7 @@ func TestWaitsLine(t *testing.T) {
 
 func TestHealthNamesNodesThatAreCatchingUp(t *testing.T) {
 	cluster, ring := clusterOf("aaa")
-	v := Evaluate(cluster, ring, []api.NodeHistory{{ID: "id-n1"}, {ID: "id-n2", CatchingUp: true}})
+	v := Evaluate(cluster, ring, nil, []api.NodeHistory{{ID: "id-n1"}, {ID: "id-n2", CatchingUp: true}})
 	want := "Degraded: n2 is catching up on missed writes; quorum reads and writes continue; any one more node can fail."
 	assert.Equal(t, Degraded, v.Status)
 	assert.Equal(t, want, v.Message)
@@ -260,7 +257,52 @@ func TestHealthNamesNodesThatAreCatchingUp(t *testing.T) {
 func TestNoAdviceToStartAMemberThatIsBeingRemoved(t *testing.T) {
 	cluster, ring := clusterOf("aaadaada")
 	cluster.Members[3].State = "lost"
-	assert.Contains(t, Evaluate(cluster, ring, nil).Message, "Start or reconnect n7;")
+	assert.Contains(t, Evaluate(cluster, ring, nil, nil).Message, "Start or reconnect n7;")
 	cluster.Members[6].State = "lost"
-	assert.NotContains(t, Evaluate(cluster, ring, nil).Message, "Start")
+	assert.NotContains(t, Evaluate(cluster, ring, nil, nil).Message, "Start")
+}
+
+func TestReportsDecideTheSummary(t *testing.T) {
+	misses := func(observer, node string) api.Impairment {
+		impairment := impaired(node, api.CauseUnreachable, ReplicaRoles()...)
+		impairment.SeenBy = []string{observer}
+		return impairment
+	}
+	recovers := func(node string, n int, partitions ...int) api.Impairment {
+		impairment := impaired(node, api.CauseRecovering, api.AffectsReads, api.AffectsLinearizable)
+		impairment.Partitions = map[int][]int{n: partitions}
+		return impairment
+	}
+	full := impaired("n1", api.CauseDiskFull, api.AffectsWrites, api.AffectsLinearizable)
+
+	for want, impairments := range map[string][]api.Impairment{
+		"Healthy:": {recovers("n2", 1, 0), impaired("n3", api.CauseStarting, api.AffectsClients)},
+		"Degraded: some nodes cannot reach n2 and n3;":                 {misses("n2", "n3"), misses("n3", "n2")},
+		"Degraded: n2 and n3 are recovering;":                          {recovers("n2", 3, 0, 1), recovers("n3", 3, 2)},
+		"Degraded: n3 is isolated;":                                    {misses("n3", "n1"), misses("n3", "n2"), impaired("n3", api.CauseIsolated, api.AffectsClients)},
+		"Degraded: n2 is on fire;":                                     {impaired("n2", "on_fire", api.AffectsWrites)},
+		"Unavailable: quorum writes fail for all keys":                 {misses("n2", "n3"), full},
+		"Unavailable: linearizable requests fail for 25 % of the keys": {recovers("n2", 3, 0, 4, 7), full},
+	} {
+		cluster, ring := clusterOf("aaa")
+		reports := []Report{{Node: "n1", ID: "id-n1"}, {Node: "n2", ID: "id-n2"}, {Node: "n3", ID: "id-n3"}}
+		for i := range reports {
+			report := &reports[i]
+			for _, impairment := range impairments {
+				if impairment.SeenBy == nil && impairment.Node == report.Node {
+					report.Impairments = append(report.Impairments, impairment)
+				}
+				if slices.Contains(impairment.SeenBy, report.Node) {
+					report.Observed = append(report.Observed, impairment)
+				}
+			}
+		}
+		assert.Contains(t, Evaluate(cluster, ring, Impairments(cluster, "id-n1", reports), nil).Message, want)
+	}
+}
+
+func TestSilentMemberCountsInNoQuorum(t *testing.T) {
+	cluster, ring := clusterOf("aad")
+	summary := Evaluate(cluster, ring, Impairments(cluster, "id-n1", []Report{{ID: "id-n1"}}), nil)
+	assert.Regexp(t, "^Unavailable: .* n3 is down, and n2 does not respond;", summary.Message)
 }

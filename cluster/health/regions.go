@@ -104,7 +104,7 @@ func (r regions) failoverCandidate() string {
 
 // describeLocalAvailability describes in which of the reachable regions requests at level local
 // succeed.
-func (r regions) describeLocalAvailability(ring *api.Ring, up map[string]bool, fullDisks []string) string {
+func (r regions) describeLocalAvailability(ring *api.Ring, up map[string]bool, excluded exclusions) string {
 	var parts, serving []string
 	firstPrimaryWrites := false // read replicas forward their writes to it
 	for i, region := range r.all {
@@ -115,10 +115,10 @@ func (r regions) describeLocalAvailability(ring *api.Ring, up map[string]bool, f
 		noWrites := 0
 		for _, p := range ring.Partitions {
 			owners := r.ownersIn(region.Name, p.Owners)
-			if _, spare := availableReplicas(owners, p.UnavailableForReads, up); spare < 0 {
+			if _, spare := excluded.availableReplicas(api.AffectsReads, p.ID, owners, up); spare < 0 {
 				noReads++
 			}
-			if _, spare := availableReplicas(owners, fullDisks, up); spare < 0 && region.Role == api.RolePrimary {
+			if _, spare := excluded.availableReplicas(api.AffectsWrites, p.ID, owners, up); spare < 0 && region.Role == api.RolePrimary {
 				noWrites++
 			}
 		}

@@ -14,6 +14,9 @@ type Report struct {
 	Node string `json:"node"` // its name
 	ID   string `json:"id"`
 
+	Impairments []api.Impairment `json:"impairments,omitempty"` // its own
+	Observed    []api.Impairment `json:"observed,omitempty"`    // those of other nodes
+
 	// The IDs of the running nodes that it cannot reach over UDP, and at their peer ports.
 	UDPBlocked      []string `json:"udp_blocked,omitempty"`
 	PeerPortBlocked []string `json:"peer_port_blocked,omitempty"`

@@ -103,6 +103,10 @@ type Config struct {
 	// OutOfService reports whether this node is fenced, or its ring is superseded; nil means never.
 	OutOfService func() bool
 
+	// Impairments lists those of this node, and those that it observes in others; nil means none. It must not
+	// block.
+	Impairments func() []api.Impairment
+
 	// AwaitEpochCheck waits briefly while this node asks others whether it is fenced, and reports whether
 	// it has finished; nil means that it never asks.
 	AwaitEpochCheck func(context.Context) bool
@@ -134,6 +138,9 @@ func (c *Config) validate() error {
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
 	if c.OutOfService == nil {
 		c.OutOfService = func() bool { return false }
+	}
+	if c.Impairments == nil {
+		c.Impairments = func() []api.Impairment { return nil }
 	}
 	if c.AwaitEpochCheck == nil {
 		c.AwaitEpochCheck = func(context.Context) bool { return true }

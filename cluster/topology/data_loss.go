@@ -1,9 +1,7 @@
 package topology
 
 import (
-	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/rondodb/rondo/api"
@@ -158,47 +156,6 @@ func (s *planner) describeRecovering(owners map[ring.NodeID]bool) string {
 	}
 	slices.Sort(out)
 	return joinNames(out)
-}
-
-// RecoveringOwners asks all members in which replica groups they are recovering. It returns a function
-// that lists the owners of a group that are alive but do not count in read quorums: they have lost
-// data and not synced since, or their replica port does not respond.
-func (m *Manager) RecoveringOwners(ctx context.Context) func(*ring.Layout, ring.ReplicaGroup) []ring.NodeID {
-	v := m.snapshotView()
-	if v.layout == nil {
-		return func(*ring.Layout, ring.ReplicaGroup) []ring.NodeID { return nil }
-	}
-	s := &planner{view: v, recovering: m.fetchRecoveringGroups(ctx, v)}
-
-	// One silent member must not delay the report. But a quorum is only lost if a client's request would
-	// give up on its members too.
-	silent := slices.DeleteFunc(v.liveMembers(), func(id ring.NodeID) bool {
-		_, responded := s.recovering[id]
-		return responded || v.node(id).Unreachable
-	})
-	if len(silent) > 0 && s.lacksReadQuorum() {
-		maps.Copy(s.recovering, m.fetchRecoveringGroupsOf(ctx, v, silent, slowMemberTimeout))
-	}
-	return s.recoveringOwners
-}
-
-// lacksReadQuorum reports whether too few owners of some partition count for reads, with the default n.
-func (s *planner) lacksReadQuorum() bool {
-	for p := range s.layout.Partitions() {
-		group := ring.ReplicaGroup{Partition: p, N: api.DefaultReplicas}
-		owners := slices.Concat(s.layout.PrimaryOwners(p, group.N)...)
-		recovering := s.recoveringOwners(s.layout, group)
-		available := 0
-		for _, id := range owners {
-			if s.node(id).Alive && !slices.Contains(recovering, id) {
-				available++
-			}
-		}
-		if available <= len(owners)/2 {
-			return true
-		}
-	}
-	return false
 }
 
 // replicaCounts lists the replica counts that matter: the default, those with which keys may have

@@ -168,3 +168,10 @@ func (p *process) judgeAllAcked(l *ring.Layout) {
 		}
 	}
 }
+
+func (d data) impairments() []api.Impairment {
+	if len(d.RecoveringGroups()) == 0 {
+		return nil
+	}
+	return []api.Impairment{{NodeID: string(d.p.Self()), Cause: api.CauseRecovering, Affects: []string{api.AffectsReads}}}
+}

@@ -223,7 +223,7 @@ func (h *host) start(doubtful bool) {
 	w.mu.Unlock()
 	m, err := New(Config{
 		Membership: p, RPC: rpc.NewMux(h.node.ID, p), Meta: p, Data: data{p}, Requests: requests{p}, DataLoss: doubt,
-		AutoRemove: autoRemove, AcceptLoss: accept, Rand: rng, Buckets: buckets{p},
+		AutoRemove: autoRemove, AcceptLoss: accept, Rand: rng, Buckets: buckets{p}, Impairments: data{p}.impairments,
 		Logger: slog.New(slog.NewTextHandler(p, nil)).With("host", h.node.Name),
 	})
 	w.mu.Lock()

@@ -44,7 +44,7 @@ func (m *Manager) registerHandlers(mux *rpc.Mux) {
 		return m.history.lookUp(id), nil
 	})
 	stopRisksMethod.Handle(mux, func(_ context.Context, _ ring.NodeID, request stopRisksRequest) (stopRisksResponse, error) {
-		return stopRisksResponse{Risks: m.localStopRisks(request.Node)}, nil
+		return stopRisksResponse{Risks: m.config.Data.StopRisks(request.Node), Impairments: m.config.Impairments()}, nil
 	})
 	removalNoticeMethod.Handle(mux, func(_ context.Context, _ ring.NodeID, notice removalNotice) (struct{}, error) {
 		m.remover.recordRemovalNotice(notice)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
@@ -27,54 +28,101 @@ func (m *Manager) SafeToStop(ctx context.Context, node string) (api.SafeToStop, 
 	if r.isParticipant(n.ID) {
 		out.Reasons = append(out.Reasons, fmt.Sprintf("%s participates in a ring change: %s", out.Node, describeLayout(v.layout)))
 	}
+
+	// Consider only the highest replica count and those of existing data: an empty bucket with few
+	// replicas does not matter.
+	highest, _ := m.config.Buckets.ReplicaCounts(v.layout)
+	s := &stopPlanner{planner: planner{view: v, usedReplicaCounts: []int{highest}, sizes: m.fetchGroupSizes(ctx, v)}}
+	responses := stopRisksMethod.CallAll(ctx, m.config.RPC, liveNodes(v), stopRisksRequest{Node: n.ID})
+	s.collectImpairments(n.ID, responses)
+
 	if v.layout.IsMember(n.ID) && len(v.layout.Members()) == 1 {
 		out.Reasons = append(out.Reasons, fmt.Sprintf("%s is the only member", out.Node))
 	} else {
-		// Consider only the highest replica count and those of existing data: an empty bucket with
-		// few replicas does not matter.
-		highest, _ := m.config.Buckets.ReplicaCounts(v.layout)
-		s := &planner{
-			view:              v,
-			usedReplicaCounts: []int{highest},
-			sizes:             m.fetchGroupSizes(ctx, v),
-			recovering:        m.fetchRecoveringGroups(ctx, v),
-		}
 		out.Reasons = append(out.Reasons, s.describeQuorumRisks(n.ID)...)
-		if risk := v.describeMajorityRisk(n.ID); risk != "" {
+		if risk := s.describeMajorityRisk(n.ID); risk != "" {
 			out.Reasons = append(out.Reasons, risk)
 		}
 	}
-	out.Reasons = append(out.Reasons, m.fetchStopRisks(ctx, v, n.ID)...)
+	if len(out.Reasons) > 0 {
+		out.Reasons = append(out.Reasons, s.describeImpairments()...)
+	}
+	out.Reasons = append(out.Reasons, v.describeRepairRisks(n.ID, responses)...)
 	out.Safe = len(out.Reasons) == 0
 	return out, nil
 }
 
-// staysUp reports whether a node is still up after the node stopping has stopped.
-func (v *view) staysUp(id, stopping ring.NodeID) bool {
-	n := v.node(id)
-	return id != stopping && n.Alive && !n.Unreachable && !n.Draining
+// stopPlanner finds the quorums that depend on one node.
+type stopPlanner struct {
+	planner
+	impairments map[ring.NodeID][]api.Impairment // of the other nodes, one for each cause
+}
+
+// collectImpairments keeps what the nodes that stay say about themselves and each other. Any of them may
+// coordinate a request, so a node counts only if all can use it.
+func (s *stopPlanner) collectImpairments(stopping ring.NodeID, responses map[ring.NodeID]stopRisksResponse) {
+	s.impairments = map[ring.NodeID][]api.Impairment{}
+	for _, member := range s.layout.AllMembers() {
+		if member.ID == stopping {
+			continue
+		}
+		for _, impairment := range responses[member.ID].Impairments {
+			if impairment.Cause == api.CauseStopping {
+				impairment.Affects = health.ReplicaRoles() // it still counts, but not for long
+			}
+			id := ring.NodeID(impairment.NodeID)
+			isKnown := slices.ContainsFunc(s.impairments[id], func(known api.Impairment) bool {
+				return known.Cause == impairment.Cause && slices.Equal(known.Affects, impairment.Affects)
+			})
+			if id != stopping && !isKnown {
+				s.impairments[id] = append(s.impairments[id], impairment)
+			}
+		}
+	}
+}
+
+// describeImpairments explains why nodes that are alive may not have been counted.
+func (s *stopPlanner) describeImpairments() (reasons []string) {
+	for _, id := range s.liveMembers() {
+		for _, impairment := range s.impairments[id] {
+			reasons = append(reasons, truncate(health.Describe(impairment), maxRiskBytes))
+		}
+	}
+	return reasons
+}
+
+// countAvailable returns how many of some nodes count for one kind of quorum in a replica group, after the
+// node stopping has stopped.
+func (s *stopPlanner) countAvailable(ids []ring.NodeID, stopping ring.NodeID, kind string, group ring.ReplicaGroup) (available int) {
+	excludes := func(impairment api.Impairment) bool {
+		return health.Excludes(&impairment, kind, group.Partition, group.N)
+	}
+	for _, id := range ids {
+		if id != stopping && s.node(id).Alive && !slices.ContainsFunc(s.impairments[id], excludes) {
+			available++
+		}
+	}
+	return available
 }
 
 // describeMajorityRisk describes how the voters would lose their majority if a node stopped, or
 // returns "" if they would not.
-func (v *view) describeMajorityRisk(stopping ring.NodeID) string {
-	voters := v.layout.Voters()
-	up := 0
-	for _, voter := range voters {
-		if v.staysUp(voter.ID, stopping) {
-			up++
-		}
+func (s *stopPlanner) describeMajorityRisk(stopping ring.NodeID) string {
+	var voters []ring.NodeID
+	for _, voter := range s.layout.Voters() {
+		voters = append(voters, voter.ID)
 	}
-	if !v.layout.IsVoter(stopping) || up > len(voters)/2 {
+	up := s.countAvailable(voters, stopping, api.AffectsChanges, ring.ReplicaGroup{})
+	if !s.layout.IsVoter(stopping) || up > len(voters)/2 {
 		return ""
 	}
-	return fmt.Sprintf("without %s, %d of %s would be up, and changes of the ring, buckets and users need %d", v.name(stopping), up, humanize.Plural(len(voters), voterNoun(v.layout)), len(voters)/2+1)
+	return fmt.Sprintf("without %s, %d of %s would be up, and changes of the ring, buckets and users need %d", s.name(stopping), up, humanize.Plural(len(voters), voterNoun(s.layout)), len(voters)/2+1)
 }
 
 // describeQuorumRisks describes the partitions that would lose a quorum if a node stopped: the one
 // in the node's region or else, as other regions may have dead members, the one across all primary
 // regions.
-func (s *planner) describeQuorumRisks(stopping ring.NodeID) []string {
+func (s *stopPlanner) describeQuorumRisks(stopping ring.NodeID) []string {
 	region := s.layout.RegionOf(stopping)
 	inRegion := func(g ring.ReplicaGroup) []ring.NodeID {
 		return s.layout.FilterByRegion(s.layout.Owners(g.Partition, g.N), region)
@@ -91,7 +139,7 @@ func (s *planner) describeQuorumRisks(stopping ring.NodeID) []string {
 
 // describeLostQuorums describes the partitions in which a majority of ownersOf would not be available
 // if one of them stopped. where names these owners in the message.
-func (s *planner) describeLostQuorums(stopping ring.NodeID, ownersOf func(ring.ReplicaGroup) []ring.NodeID, where string) []string {
+func (s *stopPlanner) describeLostQuorums(stopping ring.NodeID, ownersOf func(ring.ReplicaGroup) []ring.NodeID, where string) []string {
 	var out []string
 	for _, n := range s.replicaCounts() {
 		affected := 0       // partitions that lose their quorum
@@ -103,12 +151,9 @@ func (s *planner) describeLostQuorums(stopping ring.NodeID, ownersOf func(ring.R
 			if !slices.Contains(owners, stopping) {
 				continue
 			}
-			recovering := s.recoveringOwners(s.layout, group)
-			available := 0
-			for _, id := range owners {
-				if s.staysUp(id, stopping) && !slices.Contains(recovering, id) {
-					available++
-				}
+			available := len(owners)
+			for _, kind := range health.QuorumKinds {
+				available = min(available, s.countAvailable(owners, stopping, kind, group))
 			}
 			if available >= len(owners)/2+1 {
 				continue
@@ -127,28 +172,10 @@ func (s *planner) describeLostQuorums(stopping ring.NodeID, ownersOf func(ring.R
 	return out
 }
 
-// localStopRisks describes how this node depends on a node that is to stop. That includes the members to
-// which it cannot connect, because the asking node may reach them, or be one of them.
-func (m *Manager) localStopRisks(stopping ring.NodeID) []string {
-	risks := m.config.Data.StopRisks(stopping)
-	v, err := m.requireView()
-	if err != nil || stopping == m.self || !v.inLayout(m.self) {
-		return risks
-	}
-	for _, n := range v.nodes {
-		if n.Unreachable && n.ID != stopping && v.inLayout(n.ID) {
-			risks = append(risks, fmt.Sprintf("%s cannot connect to %s, so its quorums may depend on %s", v.name(m.self), v.name(n.ID), v.name(stopping)))
-		}
-	}
-	return risks
-}
-
-// fetchStopRisks asks all nodes what would be lost or could not be repaired if a node stopped. A
+// describeRepairRisks lists what would be lost or could not be repaired if a node stopped. A
 // live member that does not respond is a risk too. A dead one is not: describeQuorumRisks has counted
 // it as unavailable in the partitions that it shares with the node, and it needs nothing else from it.
-func (m *Manager) fetchStopRisks(ctx context.Context, v *view, stopping ring.NodeID) []string {
-	responses := stopRisksMethod.CallAll(ctx, m.config.RPC, liveNodes(v), stopRisksRequest{Node: stopping})
-
+func (v *view) describeRepairRisks(stopping ring.NodeID, responses map[ring.NodeID]stopRisksResponse) []string {
 	var out []string
 	for _, n := range v.nodes {
 		response, responded := responses[n.ID]

@@ -17,9 +17,6 @@ import (
 const (
 	progressTimeout = time.Second
 	sizesTimeout    = 5 * time.Second
-
-	// slowMemberTimeout follows progressTimeout. Together they are the default timeout of a client's request.
-	slowMemberTimeout = 4 * time.Second
 )
 
 // ownReport returns this node's progress.
@@ -94,13 +91,9 @@ func (m *Manager) fetchGroupSizes(ctx context.Context, v *view) map[ring.NodeID]
 // separate from fetchGroupSizes, because a busy node may take long to estimate sizes, and a node
 // that does not respond to this request counts as having lost everything.
 func (m *Manager) fetchRecoveringGroups(ctx context.Context, v *view) map[ring.NodeID]recoveringGroups {
-	return m.fetchRecoveringGroupsOf(ctx, v, v.liveMembers(), progressTimeout)
-}
-
-func (m *Manager) fetchRecoveringGroupsOf(ctx context.Context, v *view, ids []ring.NodeID, timeout time.Duration) map[ring.NodeID]recoveringGroups {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 	defer cancel()
-	return rpc.Gather(ids, func(id ring.NodeID) (recoveringGroups, error) {
+	return rpc.Gather(v.liveMembers(), func(id ring.NodeID) (recoveringGroups, error) {
 		if id == v.self {
 			return newRecoveringGroups(m.config.Data.RecoveringGroups(), v.layout.Partitions()), nil
 		}

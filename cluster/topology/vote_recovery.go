@@ -171,6 +171,13 @@ func (m *Manager) UnresolvedDataLossID() string {
 	return m.votes.lossID
 }
 
+// IsAbstaining reports whether a loss of data keeps this member from voting on the successor of a layout.
+// It never blocks.
+func (m *Manager) IsAbstaining(l *ring.Layout) bool {
+	abstains := m.votes.mayHaveLostVotes.Load() || m.votes.abstainThrough.Load() > l.Revision()
+	return abstains && l.IsVoter(m.self)
+}
+
 // mayHaveLostVoteOn reports whether a loss of data keeps this node from voting on a revision.
 func (r *voteRecovery) mayHaveLostVoteOn(revision uint64) bool {
 	return r.mayHaveLostVotes.Load() && r.onlyRevision.Load() != revision

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
 )
@@ -60,7 +61,8 @@ type stopRisksRequest struct {
 }
 
 type stopRisksResponse struct {
-	Risks []string `json:"risks"`
+	Risks       []string         `json:"risks"`
+	Impairments []api.Impairment `json:"impairments,omitempty"` // see Config.Impairments
 }
 
 // knownRevisions is what a voter reports to a node that is recovering its vote.

@@ -376,6 +376,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="RondoNodeCutOff", severity="warning"}', value: 1}
 
+  - name: a disk stalls, and recovers
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x20}
+      - {series: 'rondo_impaired{member="n1", cause="disk_stalled"}', values: 1x5 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RondoNodeImpaired", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: []
+
   - name: a wrong clock is corrected
     interval: 1m
     input_series:
@@ -397,6 +411,7 @@ tests:
       - {series: 'rondo_disk_free_bytes', values: 900-10x80 100x9}
       - {series: 'rondo_disk_reserve_bytes', values: 100x90}
       - {series: 'rondo_disk_full', values: 0x80 1x9}
+      - {series: 'rondo_impaired{cause="disk_full"}', values: _x81 1x9}
     promql_expr_test:
       - expr: *firing
         eval_time: 70m
@@ -426,7 +441,7 @@ tests:
       - {series: 'up{job="rondo", instance="n1"}', values: 1x70}
       - {series: 'rondo_store_corrupt_objects_total', values: 0 1x70}
       - {series: 'rondo_damaged_objects_total', values: 0x70}
-      - {series: 'rondo_recovering_replica_groups', values: 0 4x70}
+      - {series: 'rondo_impaired{cause="recovering"}', values: _ 1x70}
     promql_expr_test:
       - expr: *firing
         eval_time: 5m

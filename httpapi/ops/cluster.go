@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,6 +20,12 @@ func (s *Service) ClusterStatus(context.Context, NoInput) (api.Cluster, error) {
 	return cluster, nil
 }
 
+// How long the health summary waits for other nodes. Together, these are the default timeout of a request.
+const (
+	surveyTimeout       = time.Second
+	secondSurveyTimeout = 4 * time.Second
+)
+
 // HealthSummary returns the health summary with which "rondo status" begins.
 func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.ClusterHealth, error) {
 	node := s.config.Node
@@ -31,11 +38,17 @@ func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.ClusterHeal
 		queries.Go(func() { ringStatus = s.ringStatus(ctx, request.DefaultBucket.N) })
 		queries.Go(func() { lastSecond = s.config.History.History(ctx, "", false, time.Second) })
 	}
-	warnings := node.Warnings(ctx)
+	cluster, impairments, warnings := node.Survey(ctx, surveyTimeout)
 	queries.Wait()
+	summary := health.Evaluate(&cluster, &ringStatus, impairments, lastSecond.Nodes)
 
-	cluster := node.Cluster()
-	summary := health.Evaluate(&cluster, &ringStatus, lastSecond.Nodes)
+	// One silent member must not delay the report. But a quorum is only lost if a client's request would
+	// give up on its members too.
+	isSilent := func(impairment api.Impairment) bool { return impairment.Cause == api.CauseUnresponsive }
+	if summary.UnavailableShare > 0 && slices.ContainsFunc(impairments, isSilent) {
+		cluster, impairments, warnings = node.Survey(ctx, secondSurveyTimeout)
+		summary = health.Evaluate(&cluster, &ringStatus, impairments, lastSecond.Nodes)
+	}
 	summary.Warnings = warnings
 	if summary.Status == health.Unformed {
 		if ready, reason := node.Ready(); !ready {

@@ -38,21 +38,13 @@ func (s *Service) Ring(ctx context.Context, in RingInput) (api.Ring, error) {
 
 // ringStatus describes the ring for a replication factor. The node must have a ring.
 func (s *Service) ringStatus(ctx context.Context, replicas int) api.Ring {
-	progressResult := make(chan *api.RingProgress, 1)
-	go func() { progressResult <- s.config.Ring.Progress(ctx) }()
-	recovering := s.config.Ring.RecoveringOwners(ctx)
-	progress := <-progressResult
+	progress := s.config.Ring.Progress(ctx)
 	layout := s.config.Node.Layout() // read last, so that it is at least as new as the progress
 
 	partitions := make([]api.Partition, layout.Partitions())
 	for id := range partitions {
 		owners := layout.Owners(id, replicas)
-		group := ring.ReplicaGroup{Partition: id, N: replicas}
-		partitions[id] = api.Partition{
-			ID:                  id,
-			Owners:              memberNames(layout, owners),
-			UnavailableForReads: memberNames(layout, recovering(layout, group)),
-		}
+		partitions[id] = api.Partition{ID: id, Owners: memberNames(layout, owners)}
 		if pending := layout.OwnersAfterChange(id, replicas); !slices.Equal(pending, owners) {
 			partitions[id].Pending = memberNames(layout, pending)
 		}

@@ -20,8 +20,10 @@ type Node interface {
 	// Cluster returns the response to GET /v1/cluster.
 	Cluster() api.Cluster
 
-	// Warnings asks all nodes for the warnings of GET /v1/cluster/health. The result is never nil.
-	Warnings(ctx context.Context) []api.Warning
+	// Survey asks all nodes for the impairments and warnings of GET /v1/cluster/health, and waits up to timeout
+	// for them. It also returns the view of the cluster to which they apply. The lists are
+	// never nil.
+	Survey(ctx context.Context, timeout time.Duration) (api.Cluster, []api.Impairment, []api.Warning)
 
 	// Status returns the response to GET /v1/node.
 	Status() api.Node
@@ -74,10 +76,6 @@ type RingControl interface {
 	// Progress describes the change in progress, or the cleanup after the last one. It returns nil
 	// if there is neither.
 	Progress(ctx context.Context) *api.RingProgress
-
-	// RecoveringOwners returns a function that lists the live owners of a replica group that do not count
-	// in read quorums, because they are recovering from data loss or do not respond.
-	RecoveringOwners(ctx context.Context) func(layout *ring.Layout, group ring.ReplicaGroup) []ring.NodeID
 
 	// SafeToStop reports whether a node, given by name or ID, can be stopped now.
 	SafeToStop(ctx context.Context, node string) (api.SafeToStop, error)

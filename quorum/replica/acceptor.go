@@ -69,10 +69,18 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 	return response, err
 }
 
+// ErrAbstaining is the error of CheckBallot.
+var ErrAbstaining = message.NewRefusal("this replica may have lost its promises, and accepts no ballot until the next ring version")
+
+// CheckCanVote is like CheckReadable, for the ballots of a ring.
+func (r *Replica) CheckCanVote(layout *ring.Layout) error {
+	return r.CheckBallot(register.FirstBallot(layout.Version()))
+}
+
 // CheckBallot refuses a ballot of a ring version for which this node may have lost its promises.
 func (r *Replica) CheckBallot(ballot register.Ballot) error {
 	if ballot.RingVersion() < r.config.PromisesFrom() {
-		return message.NewRefusal("this replica may have lost its promises, and accepts no ballot until the next ring version")
+		return ErrAbstaining
 	}
 	return nil
 }

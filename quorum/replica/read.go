@@ -100,7 +100,7 @@ func (r *Replica) readAndRevalidate(ringVersion uint64, key ring.Key, get func()
 // admitRead is checkRingAndOwnership for reads. It also refuses if the store is recovering: one
 // that has lost data, or is still receiving the partition, would report missing keys as not found.
 func (r *Replica) admitRead(ringVersion uint64, key ring.Key) (*ring.Layout, ring.ReplicaGroup, error) {
-	if err := r.checkReadable(); err != nil {
+	if err := r.CheckReadable(); err != nil {
 		return nil, ring.ReplicaGroup{}, err
 	}
 	own, group, err := r.checkRingAndOwnership(ringVersion, key)
@@ -113,7 +113,9 @@ func (r *Replica) admitRead(ringVersion uint64, key ring.Key) (*ring.Layout, rin
 	return own, group, nil
 }
 
-func (r *Replica) checkReadable() error {
+// CheckReadable returns the reason why this replica refuses all reads, or nil. The node reports it as an
+// impairment, so every condition that does not depend on the key belongs here.
+func (r *Replica) CheckReadable() error {
 	if err := r.store.CheckReadable(); err != nil {
 		return fmt.Errorf("this replica cannot serve reads: %w", err)
 	}

@@ -29,7 +29,7 @@ const (
 // requested partitions from before the scan until after it. It abstains from those that it is
 // recovering. The scan stops early at the limits of the request, or when ctx ends.
 func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest) (ScanResponse, error) {
-	if err := r.checkReadable(); err != nil {
+	if err := r.CheckReadable(); err != nil {
 		return ScanResponse{}, err
 	}
 	own, err := r.CompatibleLayout(ringVersion)

@@ -148,8 +148,9 @@ func fixtures() map[string]string {
 		"/v1/cluster/ring": `{"ring":1,"hash":"9f8e","partitions":[{"id":0,"owners":["n1","n2","n3"]},` +
 			`{"id":1,"owners":["n2","n3","n1"]},{"id":2,"owners":["n3","n1","n2"]},{"id":3,"owners":["n1",` +
 			`"n3","n2"]}]}`,
-		"/v1/cluster/health": `{"warnings":[]}`,
-		"/v1/history":        `{"step_s":1,"points":[{"at":"2026-11-21T10:00:00Z","nodes":2,"reads":812}],"nodes":[]}`,
+		"/v1/cluster/health": `{"status":"degraded","message":"Degraded: n2 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n2; to replace a node that has lost its data, start an empty node with the same name.",
+ "warnings":[],"up":2,"members":3,"down":["n2"],"impairments":[],"next_failure_share":1,"next_failure_node":"n1"}`,
+		"/v1/history": `{"step_s":1,"points":[{"at":"2026-11-21T10:00:00Z","nodes":2,"reads":812}],"nodes":[]}`,
 		"/v1/node": `{"name":"n1","id":"a1","ready":true,"reason":"","uptime_s":90,"keys":12,"incarnation":"00000000000000a1",
  "hints":[{"target":"n2","id":"a2","count":1234,"bytes":56789,"oldest_s":191.5,"delivered":7,"rate":0,"error":"it is not alive","divergent_partitions":2}],
  "repair":{"max_sync_age_s":12.4,"never_in_sync":2,"recovering":1,"exchanges":9,"failed":1,"objects_sent":3,"objects_received":4,"bytes":900,"scrubbed_objects":24,"damaged_objects":1,"corrected_leaves":0,"scrub_age_s":null},

@@ -35,8 +35,8 @@ reads through it were stale at r=one, or would have been. See "rondo advise".
 Exit codes:
 
     0  healthy
-    1  degraded: a node is down, is catching up, has lost data or has a
-       full disk, but every key has its quorums
+    1  degraded: a node is down, catching up or impaired, but every key
+       has its quorums
     2  some keys have no quorum, or no ring has formed
     4  no node responds
 
@@ -128,9 +128,8 @@ type clusterStatus struct {
 	history        *api.History // metrics of the last few seconds; never nil
 }
 
-// fetchStatus queries the cluster and evaluates its health, so that the summary describes the same
-// member list as the table. That list, the ring and the warnings are required. If another request fails,
-// the status just lacks that part.
+// fetchStatus queries the cluster. Its members, health and ring are required. If another request fails, the
+// status just lacks that part.
 func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPartition bool) (*clusterStatus, error) {
 	cluster, err := admin.Cluster(ctx, c)
 	if err != nil {
@@ -153,7 +152,7 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 	}
 
 	status := &clusterStatus{
-		ClusterHealth:  health.Evaluate(cluster, currentRing, history.Nodes),
+		ClusterHealth:  *reported,
 		Phase:          currentRing.Phase,
 		Change:         currentRing.Change,
 		Cluster:        cluster,
@@ -164,10 +163,6 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 	}
 	if readOnly, err := admin.ReadOnlyStatus(ctx, c); err == nil {
 		status.ReadOnly = readOnly.Reason
-	}
-	status.Warnings = reported.Warnings
-	if status.Status == health.Unformed && reported.Status == health.Unformed {
-		status.Message = reported.Message // the node knows what it is waiting for
 	}
 
 	query := admin.NodeStatus

@@ -34,7 +34,7 @@ func TestStatusWatch(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	looks := 0
 	f.answer = func(r *http.Request, _ string) (int, string) {
-		if r.URL.Path != "/v1/cluster" {
+		if r.URL.Path != "/v1/cluster/health" {
 			return 0, ""
 		}
 		looks++
@@ -42,7 +42,7 @@ func TestStatusWatch(t *testing.T) {
 			cancel()
 		}
 		if looks < 4 {
-			return 200, strings.ReplaceAll(f.pages["/v1/cluster"], "dead", "alive")
+			return 200, `{"status":"healthy","message":"Healthy: 3 of 3 nodes up."}`
 		}
 		return 0, ""
 	}
@@ -64,9 +64,7 @@ func TestStatusOfSlowAndFullNodes(t *testing.T) {
 	f := newFake(t)
 	f.pages = fixtures()
 	f.pages["/v1/cluster"] = strings.ReplaceAll(f.pages["/v1/cluster"], "dead", "alive")
-	f.pages["/v1/history"] = `{"points":[],"nodes":[
-		{"node":"n1","id":"a1","now":{"sync_ms":3,"full_disks":1}},
-		{"node":"n2","id":"a2","now":{"sync_ms":300}},{"node":"n3","id":"a3","now":{"sync_ms":4}}]}`
+	f.pages["/v1/cluster/health"] = `{"status":"degraded","message":"Degraded: the disk of n1 is full; enlarge it.","slow":["n2"]}`
 	stdout, _, code := rondo(t, f, "", "status")
 	assert.Equal(t, 1, code, stdout)
 	assert.Regexp(t, "^Degraded: the disk of n1 is full;", stdout)
@@ -77,7 +75,7 @@ func TestStatusShowsWarnings(t *testing.T) {
 	f := newFake(t)
 	f.pages = fixtures()
 	f.pages["/v1/cluster"] = strings.ReplaceAll(f.pages["/v1/cluster"], "dead", "alive")
-	f.pages["/v1/cluster/health"] = `{"warnings":[{"message":"First."},{"message":"Second."}]}`
+	f.pages["/v1/cluster/health"] = `{"status":"healthy","message":"Healthy: 3 of 3 nodes up.","warnings":[{"message":"First."},{"message":"Second."}]}`
 	stdout, _, code := rondo(t, f, "", "status")
 	assert.Equal(t, shell.ExitOK, code, stdout)
 	assert.Regexp(t, `^Healthy: .*\nWarning: First\.\nWarning: Second\.\n`, stdout)

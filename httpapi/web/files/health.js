@@ -44,6 +44,10 @@ export function isAboutBackups(warning) {
   return ['backup', 'backup_location', 'writes_paused'].includes(warning.code)
 }
 
+export function impairmentsOf(member) {
+  return currentHealth()?.impairments?.filter(impairment => impairment.node_id === member.id) ?? []
+}
+
 export function memberBadge(member) {
   const { tone, text } = memberStatus(member)
   return h('span', { class: `state ${tone}` }, text)
@@ -53,6 +57,8 @@ function memberStatus(member) {
   const health = currentHealth()
   if (!health) return { tone: 'soft', text: 'unknown' }
   if (isDown(member)) return { tone: 'bad', text: unreachableText(member.name) }
+  const [impairment] = impairmentsOf(member)
+  if (impairment) return { tone: 'warn', text: impairment.cause.replaceAll('_', ' ') }
   if (health.slow?.includes(member.name)) return { tone: 'warn', text: 'slow' }
   if (member.state === 'member') return { tone: 'good', text: 'up' }
   if (member.state === 'none') return { tone: 'warn', text: 'not in the ring' }

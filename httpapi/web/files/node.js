@@ -7,7 +7,7 @@ import { latencyLines, nodeLink, requestLines } from './cluster.js'
 import { h } from './dom.js'
 import { bytes, count, duration, latency, plural, sentence } from './format.js'
 import { checkbox, pollView } from './forms.js'
-import { memberBadge } from './health.js'
+import { impairmentsOf, memberBadge } from './health.js'
 import { viewState } from './router.js'
 import { currentHealth, isDown, state, withTimes } from './state.js'
 import { factList, headline, loading, table, titleBar } from './widgets.js'
@@ -38,7 +38,9 @@ export function page(route) {
     titleBar({ crumbs: [['Cluster', '#/']], title: member.name, subtitle: memberBadge(member) }),
     view.pollProblem && warning(sentence(view.pollProblem.message)),
     status && !status.ready && warning(`Not ready: ${status.reason}.`),
-    status?.disk.full && warning('The disk is full, so this node rejects new values.'),
+    impairmentsOf(member)
+      .filter(impairment => !status || !impairment.affects.includes('clients'))
+      .map(impairment => warning(sentence(impairment.message))),
     h('div', { class: 'columns' },
       identityCard(member, status),
       status && [storageCard(status), charts(view.points)],

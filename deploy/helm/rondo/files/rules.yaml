@@ -57,7 +57,7 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondorequestsfail
 
       - alert: RondoDiskFull
-        expr: rondo_disk_full == 1
+        expr: rondo_impaired{cause="disk_full"}
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -159,7 +159,7 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondomemberremoved
 
       - alert: RondoNodeCutOff
-        expr: max(rondo_members{health!="alive",state="member"}) > 0 and on() min(up{job="rondo"}) == 1
+        expr: max(rondo_impaired{cause="unreachable"}) and on() min(up{job="rondo"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -168,6 +168,18 @@ groups:
             Run "rondo status" against each node to see which connections fail. Check the gossip and
             peer ports, and --advertise.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodecutoff
+
+      # The excluded causes have alerts of their own, or are normal for a node that joins or is a spare.
+      - alert: RondoNodeImpaired
+        expr: max by (member, cause) (rondo_impaired{cause!~"clock|disk_full|isolated|not_member|recovering|unreachable"} unless on(instance) rondo_fenced == 1)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.member }} cannot do all of its work ({{ $labels.cause }}).
+          description: >-
+            Run "rondo status", or request /v1/cluster/health, to see which requests are at risk and
+            what to do. Do not stop other nodes until then.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodeimpaired
 
       # The excluded codes have alerts of their own.
       - alert: RondoHealthWarning
@@ -258,7 +270,7 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondorepairbehind
 
       - alert: RondoDataMissing
-        expr: rondo_recovering_replica_groups > 0
+        expr: rondo_impaired{cause="recovering"}
         for: 30m
         labels: {severity: warning}
         annotations:

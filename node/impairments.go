@@ -1,0 +1,193 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/health"
+	"github.com/rondodb/rondo/gossip"
+	peerhealth "github.com/rondodb/rondo/peer/health"
+	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/quorum/replica"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
+)
+
+// This file is the only list of what can keep a node from working. Readiness, the health summary,
+// safe-to-stop, the console and the alerts are all derived from it; see docs/design/health.md.
+
+// impairmentList collects the impairments of one node, with one entry for each cause.
+type impairmentList []api.Impairment
+
+// add keeps the first message of a cause.
+func (l *impairmentList) add(cause, text string, affects ...string) {
+	at := slices.IndexFunc(*l, func(known api.Impairment) bool { return known.Cause == cause })
+	if at < 0 {
+		at = len(*l)
+		*l = append(*l, api.Impairment{Cause: cause, Message: text})
+	}
+	impairment := &(*l)[at]
+	for _, kind := range affects {
+		if !slices.Contains(impairment.Affects, kind) {
+			impairment.Affects = append(impairment.Affects, kind)
+		}
+	}
+}
+
+// addRefusal adds the result of a check that requests must pass, unless it is nil.
+func (l *impairmentList) addRefusal(err error, affects ...string) {
+	switch {
+	case err == nil:
+	case message.OutcomeOf(err) == peerhealth.DiskFull:
+		l.add(api.CauseDiskFull, err.Error(), affects...)
+	case errors.Is(err, storage.ErrStalled):
+		l.add(api.CauseDiskStalled, err.Error()+diskAdvice, affects...)
+	case errors.Is(err, storage.ErrFailed):
+		l.add(api.CauseDiskFailed, err.Error()+diskAdvice, affects...)
+	case errors.Is(err, replica.ErrAbstaining):
+		l.add(api.CauseAbstaining, abstainingMessage, affects...)
+	default:
+		l.add(api.CauseOutOfService, err.Error(), affects...)
+	}
+}
+
+const (
+	diskAdvice        = "; check the disk or volume"
+	abstainingMessage = "its data was lost, copied or rolled back, so it may have forgotten votes; it votes again shortly after it has reached the other members"
+)
+
+// impairments says for which requests this node does not count, and why, most fundamental cause first. It
+// must not block, and must be cheap on a healthy node, because proxies check readiness with each request.
+func (in *instance) impairments() []api.Impairment {
+	var list impairmentList
+	layout := in.Layout()
+	in.addMembershipImpairments(&list, layout)
+	if layout != nil {
+		in.addReplicaImpairments(&list, layout)
+		in.addRecovery(&list, layout)
+	}
+	if ok, why := in.provisioner.Ready(); !ok {
+		list.add(api.CauseProvisioning, why, api.AffectsClients)
+	}
+
+	self := in.store.NodeID()
+	for i := range list {
+		list[i].Node = in.nodeName(self)
+		list[i].NodeID = string(self)
+		if !in.buckets.HasLinearizable() {
+			// Without such buckets, nothing renews the ring for a node that refuses ballots.
+			list[i].Affects = slices.DeleteFunc(list[i].Affects, func(kind string) bool { return kind == api.AffectsLinearizable })
+		}
+	}
+	return slices.DeleteFunc(list, func(impairment api.Impairment) bool { return len(impairment.Affects) == 0 })
+}
+
+// addMembershipImpairments adds what follows from the node's place in the cluster. layout may be nil.
+func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.Layout) {
+	if in.draining.Load() {
+		list.add(api.CauseStopping, "the node is stopping", api.AffectsClients)
+	}
+	if layout == nil {
+		_, why := in.members.Ready()
+		list.add(api.CauseStarting, why, append(health.ReplicaRoles(), api.AffectsClients)...)
+		return
+	}
+	select {
+	case <-in.formed:
+	default:
+		list.add(api.CauseStarting, "discovering the other members of the ring", api.AffectsClients)
+	}
+
+	ok, why := in.members.Membership.Ready()
+	switch {
+	case ok:
+	case in.members.IsServingMember():
+		list.add(api.CauseIsolated, why, api.AffectsClients)
+	case !layout.IsMember(in.store.NodeID()):
+		list.add(api.CauseNotMember, why, api.AffectsClients)
+	default:
+		list.add(api.CauseOutOfService, why, append(health.ReplicaRoles(), api.AffectsClients)...)
+	}
+}
+
+// addReplicaImpairments runs the checks by which the node refuses requests, whatever their key.
+func (in *instance) addReplicaImpairments(list *impairmentList, layout *ring.Layout) {
+	local := in.coordinator.Replica()
+	list.addRefusal(local.CheckReadable(), api.AffectsReads, api.AffectsLinearizable)
+	list.addRefusal(local.CheckWritable(), api.AffectsWrites, api.AffectsLinearizable)
+	list.addRefusal(local.CheckCanVote(layout), api.AffectsLinearizable)
+
+	// Such a store can neither record a vote nor adopt new settings and users.
+	list.addRefusal(in.store.Healthy(), api.AffectsChanges, api.AffectsClients)
+	if in.topology.IsAbstaining(layout) {
+		list.add(api.CauseAbstaining, abstainingMessage, api.AffectsChanges)
+	}
+	if in.store.HasFailingRead() {
+		// It is unknown which keys are affected, and a write reads the stored object too.
+		list.add(api.CauseDiskFailed, "the disk fails reads of some or all keys"+diskAdvice, api.AffectsReads, api.AffectsWrites, api.AffectsLinearizable)
+	}
+}
+
+// addRecovery adds the replica groups that this node owns, but in which it may lack data.
+func (in *instance) addRecovery(list *impairmentList, layout *ring.Layout) {
+	groups := in.ownedRecoveringGroups(layout)
+	if len(groups) == 0 {
+		return
+	}
+	impairment := api.Impairment{
+		Cause:      api.CauseRecovering,
+		Affects:    []string{api.AffectsReads, api.AffectsLinearizable},
+		Partitions: map[int][]int{},
+		Message:    "it may have lost keys that have no other replica: restore its data directory, or accept the loss that GET /v1/node lists",
+	}
+	for _, group := range groups {
+		impairment.Partitions[group.N] = append(impairment.Partitions[group.N], group.Partition)
+	}
+
+	// No other node would serve clients better in the groups of which this is the only owner.
+	if shared := in.repairer.RecoveringPartitions(); shared > 0 {
+		impairment.Affects = append(impairment.Affects, api.AffectsClients)
+		impairment.Message = fmt.Sprintf("recovering from data loss or a restored copy: %d partitions are excluded from read quorums until they have synced with every other owner", shared)
+		for _, o := range in.members.Nodes() {
+			if o.Health == gossip.Dead && len(in.repairer.StopRisks(o.ID)) > 0 {
+				impairment.Message += fmt.Sprintf("; %s is dead: bring it back, or remove or replace it", in.nodeName(o.ID))
+			}
+		}
+	}
+	*list = append(*list, impairment)
+}
+
+// ownedRecoveringGroups lists, in order, the replica groups that this node owns, but in whose read quorums
+// it does not count.
+func (in *instance) ownedRecoveringGroups(layout *ring.Layout) []ring.ReplicaGroup {
+	return slices.DeleteFunc(in.repairer.RecoveringGroups(), func(group ring.ReplicaGroup) bool {
+		return group.Partition >= layout.Partitions() || !layout.Owns(in.store.NodeID(), group.Partition, group.N)
+	})
+}
+
+// observedImpairments lists the other nodes of the ring on which this node's requests cannot count. They
+// may not know that themselves.
+func (in *instance) observedImpairments() (observed []api.Impairment) {
+	for _, n := range in.members.Nodes() {
+		if n.Health == gossip.Alive || !n.Member && !n.Joining {
+			continue
+		}
+		impairment := api.Impairment{
+			Node:    in.nodeName(n.ID),
+			NodeID:  string(n.ID),
+			SeenBy:  []string{in.nodeName(in.store.NodeID())},
+			Cause:   api.CauseUnreachable,
+			Affects: health.ReplicaRoles(),
+			Message: "it cannot be reached; if it is running, check the network in both directions",
+		}
+		observed = append(observed, impairment)
+	}
+	return observed
+}
+
+// knownImpairments lists the impairments of all nodes, as far as this one knows them without asking.
+func (in *instance) knownImpairments() []api.Impairment {
+	return append(in.impairments(), in.observedImpairments()...)
+}
