@@ -57,6 +57,7 @@ import (
 //	oneway n1 n2 [for 5s]             block traffic from n1 to n2
 //	isolate n1 [for 5s]               block all traffic to and from n1, including that of clients
 //	mute n1 [for 5s]                  block traffic from n1 to the other nodes
+//	mtu n1 [for 5s]                   lose packets above 1400 bytes between n1 and the other nodes
 //	split n1 / n2 n3 [for 5s]         partition the network into these groups
 //	cut-region eu [for 5s]            block traffic between the region and the other regions
 //	mute-region eu [for 5s]           block traffic from the region to the other regions
@@ -306,7 +307,7 @@ func (s *simulation) applyFault(name string, args []string) error {
 	case "stop-at":
 		return s.stopAt(args, lasts)
 	case "snapshot", "restore", "rollback", "rsync", "crash", "power", "blackout", "lose", "wipe",
-		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "abandon", "swap-disk":
+		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "mtu", "abandon", "swap-disk":
 		return s.eachHost(name, args, lasts)
 	case "cut", "oneway", "flap", "reset":
 		return s.pair(name, args, every, lasts)
@@ -502,6 +503,13 @@ func (s *simulation) oneHost(name string, h *simHost, lasts time.Duration) error
 		s.breakLinks(lasts, func(from, to string, r *memnet.Rule) {
 			if from == h.name || to == h.name {
 				r.Cut = true
+			}
+		})
+	case "mtu":
+		s.breakLinks(lasts, func(from, to string, r *memnet.Rule) {
+			betweenNodes := from != "" && to != ""
+			if betweenNodes && (from == h.name || to == h.name) {
+				r.MTU = 1400
 			}
 		})
 	case "mute":

@@ -39,6 +39,19 @@ func TestDelayIsPipelined(t *testing.T) {
 	})
 }
 
+func TestStreamHangsFromItsFirstWriteAboveTheMTU(t *testing.T) {
+	inBubble(t, func(t *testing.T, j *hostPair) {
+		j.n.SetLink("x", "y", Rule{MTU: 5})
+		j.write(j.x, "small")
+		j.read(j.y, "small")
+		j.write(j.x, "too large")
+		j.write(j.x, "small")
+		j.silent(j.y, time.Second)
+		j.n.HealAll()
+		j.read(j.y, "too largesmall")
+	})
+}
+
 func TestJitterKeepsTheOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, j *hostPair) {
 		j.n.SetLink("x", "y", Rule{Delay: time.Millisecond, Jitter: 100 * time.Millisecond})

@@ -45,7 +45,13 @@ type Rule struct {
 	// Jitter is the maximum additional delay, uniformly distributed. It reorders packets, but not
 	// stream bytes.
 	Jitter time.Duration
+	// MTU is the size in bytes above which packets are lost, or 0 for no limit. A stream hangs from its
+	// first larger write, as on a cut link.
+	MTU int
 }
+
+// exceedsMTU reports whether a packet or segment is too large for the link.
+func (r Rule) exceedsMTU(bytes int) bool { return r.MTU > 0 && bytes > r.MTU }
 
 type link struct{ from, to string }
 

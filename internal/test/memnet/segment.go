@@ -34,10 +34,12 @@ func (s *Stream) schedule() {
 	from := s.host.name
 	to := s.peer.host.name
 	var last time.Time
+	blocked := n.isCut(from, to)
 	for i := range s.inFlight {
 		g := &s.inFlight[i]
+		blocked = blocked || s.isTooLarge(*g)
 		switch {
-		case n.isCut(from, to):
+		case blocked:
 			g.arrives = time.Time{}
 		case g.arrives.IsZero() && !s.host.paused:
 			g.arrives = time.Now().Add(n.delay(from, to))
@@ -48,6 +50,11 @@ func (s *Stream) schedule() {
 		last = g.arrives
 	}
 	s.deliver()
+}
+
+// isTooLarge reports whether the link loses a segment, which also blocks those behind it.
+func (s *Stream) isTooLarge(g segment) bool {
+	return s.host.network.rules[link{s.host.name, s.peer.host.name}].exceedsMTU(g.bytes)
 }
 
 // deliver delivers the segments that are due, and sets a timer for the rest.
@@ -86,14 +93,15 @@ func (s *Stream) arrive(g segment) {
 }
 
 // updateTimeout starts or stops the timer that breaks this end if its data stays unacknowledged for
-// too long, because the link is cut or the peer has lost power. sent is true if this end has just
+// too long, because the link loses it or the peer has lost power. sent is true if this end has just
 // sent a segment.
 func (s *Stream) updateTimeout(sent bool) {
 	n := s.host.network
 	from := s.host.name
 	to := s.peer.host.name
+	blocked := n.isCut(from, to) || n.isCut(to, from) || slices.ContainsFunc(s.inFlight, s.isTooLarge)
 	switch {
-	case s.err != nil || !n.isCut(from, to) && !n.isCut(to, from):
+	case s.err != nil || !blocked:
 		if s.timeout != nil {
 			s.timeout.Stop()
 			s.timeout = nil

@@ -62,7 +62,7 @@ func (t *Transport) send(addr string, packet []byte) {
 	to := hostOf(addr)
 	r := n.rules[link{from, to}]
 	copies := 1
-	if r.Cut || n.rand.Float64() < r.Drop {
+	if r.Cut || r.exceedsMTU(len(packet)) || n.rand.Float64() < r.Drop {
 		return
 	}
 	if n.rand.Float64() < r.Duplicate {
