@@ -3,10 +3,10 @@ package antientropy
 import (
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/antientropy/gc"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -25,7 +25,7 @@ type recovery struct {
 
 	// mu guards the fields below. It is also held while groups stop or resume serving, and while
 	// garbage collection changes timestamps.
-	mu sync.Mutex
+	mu pacing.Mutex
 
 	groups      map[ring.ReplicaGroup]bool // the store's state at the last reload
 	initialized bool                       // reload has run

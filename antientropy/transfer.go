@@ -48,7 +48,7 @@ type transferState struct {
 
 	// evictMu serializes eviction with PrepareLayout, so that no group is evicted while a layout is
 	// being activated under which this node may own it again.
-	evictMu         sync.Mutex
+	evictMu         pacing.Mutex
 	preparedVersion uint64 // the newest ring version passed to PrepareLayout; guarded by evictMu
 
 	// Only the runTransfers goroutine uses the remaining fields.

@@ -30,8 +30,8 @@ type agent struct {
 	seedsTried atomic.Bool // the join loop has finished its first round
 
 	list       atomic.Pointer[memberlist.Memberlist] // nil before Open
-	updateMu   chanMutex                             // serializes memberlist.UpdateNode
-	shutdownMu chanMutex                             // serializes memberlist's Leave and Shutdown
+	updateMu   pacing.Mutex                          // serializes memberlist.UpdateNode
+	shutdownMu pacing.Mutex                          // serializes memberlist's Leave and Shutdown
 
 	announce   pacing.Signal // wakes announceLoop: this node's metadata has changed
 	wakeLayout pacing.Signal // wakes layoutLoop: the view has changed
@@ -65,8 +65,6 @@ func newAgent(config Config, stats *Stats) *agent {
 		stats:      stats,
 		processID:  randomID(),
 		createdAt:  time.Now(),
-		updateMu:   make(chanMutex, 1),
-		shutdownMu: make(chanMutex, 1),
 		announce:   pacing.NewSignal(),
 		wakeLayout: pacing.NewSignal(),
 		wakeJoin:   pacing.NewSignal(),
@@ -107,12 +105,6 @@ func (a *agent) loadNumber(name string) (uint64, error) {
 	}
 	return binary.BigEndian.Uint64(b), nil
 }
-
-// chanMutex is a mutex that does not hold up virtual time in tests while callers wait.
-type chanMutex chan struct{}
-
-func (g chanMutex) Lock()   { g <- struct{}{} }
-func (g chanMutex) Unlock() { <-g }
 
 // markFirstOccurrence reports whether an event with this key is new, and remembers it, so that it
 // is logged only once.

@@ -25,7 +25,7 @@ type layoutManager struct {
 
 	// mu guards the remaining fields and serializes changes of the ringState. It is held while writing
 	// to disk.
-	mu             chanMutex
+	mu             pacing.Mutex
 	form           formation
 	followedRing   string       // the id of the first ring that this new node found
 	pending        *ring.Layout // a newer layout that could not be adopted yet

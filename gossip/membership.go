@@ -60,7 +60,7 @@ func (m *Membership) createParts(a *agent) {
 	m.agent = a
 	m.contacts = &contactLog{agent: a}
 	m.table = newNodeTable(a)
-	m.peers = &peerStore{agent: a, table: m.table, mu: make(chanMutex, 1)}
+	m.peers = &peerStore{agent: a, table: m.table}
 	m.udp = &udpCheck{agent: a, table: m.table}
 	m.stamps = &stampExchange{agent: a, table: m.table}
 	m.conflicts = &ringConflicts{agent: a, table: m.table, met: map[uint64]metRing{}}
@@ -73,7 +73,6 @@ func (m *Membership) createParts(a *agent) {
 		stamps:        m.stamps,
 		conflicts:     m.conflicts,
 		wakeBroadcast: pacing.NewSignal(),
-		mu:            make(chanMutex, 1),
 	}
 	m.epoch = &epochCheck{agent: a, table: m.table, layouts: m.layouts, done: make(chan struct{})}
 }

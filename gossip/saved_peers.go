@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -31,8 +32,8 @@ type peerStore struct {
 	*agent
 	table *nodeTable
 
-	mu    chanMutex // serializes savePeers, and guards saved
-	saved []byte    // the contents on disk
+	mu    pacing.Mutex // serializes savePeers, and guards saved
+	saved []byte       // the contents on disk
 }
 
 // loadPeers loads the table from disk.

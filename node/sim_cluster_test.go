@@ -133,6 +133,7 @@ type simHost struct {
 	waiting           bool // it failed to start because its disk is full or unreadable
 
 	unreadable atomic.Int64 // number of active faults that make table reads fail
+	failsSyncs atomic.Bool  // every fsync fails
 	joinless   bool         // it is started without --join and --founders
 
 	provisionFile, adminPasswordFile string
@@ -145,6 +146,12 @@ func (h *simHost) running() *instance {
 		return nil
 	}
 	return h.node.currentInstance()
+}
+
+// resumeDisk ends hanging and failing fsyncs.
+func (h *simHost) resumeDisk() {
+	h.failsSyncs.Store(false)
+	h.disk.Resume()
 }
 
 // simSnapshot is a copy of a machine's disk.
@@ -435,6 +442,7 @@ func (s *simulation) peersDetectRollback(h *simHost) bool {
 // open starts a node in its directory.
 func (s *simulation) open(h *simHost) error {
 	s.resume(h)
+	h.resumeDisk()
 	handle := s.network.Host(h.ip)
 	disk, seed, repair := h.disk, s.random.Uint64(), s.repair
 	var join []string
@@ -452,6 +460,9 @@ func (s *simulation) open(h *simHost) error {
 		s.countEvent("starts without --join")
 	}
 	disk.Inject(func(op memdisk.Op, fd leveldb.FileDesc) error {
+		if op == memdisk.OpSync && h.failsSyncs.Load() {
+			return syscall.EIO
+		}
 		if op == memdisk.OpRead && fd.Type == leveldb.TypeTable && h.unreadable.Load() > 0 {
 			s.countEvent("reads that failed")
 			return syscall.EIO
@@ -639,6 +650,7 @@ func (s *simulation) drain(h *simHost) {
 
 // halt stops a node as SIGTERM does. The shutdown may fail if the disk rejects writes.
 func (s *simulation) halt(h *simHost) error {
+	h.disk.Resume() // Close waits for the disk
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := h.node.Close(ctx); !h.diskRejectsWrites {
@@ -729,6 +741,7 @@ func (s *simulation) endFaults() error {
 		s.resume(h)
 		s.fixClock(h)
 		h.unreadable.Store(0)
+		h.resumeDisk()
 		if err := s.healDisk(h); err != nil {
 			return err
 		}
@@ -844,6 +857,9 @@ func (s *simulation) finish() (*verify.Result, error) {
 // close stops everything; the bubble is empty afterwards.
 func (s *simulation) close() error {
 	errs := make([]error, len(s.hosts))
+	for _, h := range s.hosts {
+		h.resumeDisk()
+	}
 	for _, stop := range s.onClose {
 		stop()
 	}

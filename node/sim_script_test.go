@@ -74,11 +74,14 @@ import (
 //	drift n1 +10% [for 5s]            make the node's wall clock run fast
 //	full n1 [for 5s]                  fill the node's disk
 //	eio n1                            the next fsync of a journal fails
+//	hang-disk n1 [for 5s]             writes and fsyncs of a running node block; a crash or stop ends that
+//	fail-disk n1 [for 5s]             all fsyncs of a running node fail; a crash or stop ends that
+//	resume-disk n1                    end hang-disk and fail-disk
 //	unreadable n1 [for 5s]            reads of its tables fail
 //	closed n1 [for 5s]                make the node's replica port unreachable
 //	joinless n1                       its next starts are without --join and --founders
 //	storm every 5s for 60s            each node in turn is killed and started
-//	heal                              remove all network and clock faults
+//	heal                              remove all network and clock faults, and resume all disks
 //	wipe n1 [for 5s]                  kill the node, and start a new one with the same name
 //	join n4 [n5 …] [via n1]           request a ring change from n1 or the first running node; print
 //	                                  the response
@@ -307,7 +310,8 @@ func (s *simulation) applyFault(name string, args []string) error {
 	case "stop-at":
 		return s.stopAt(args, lasts)
 	case "snapshot", "restore", "rollback", "rsync", "crash", "power", "blackout", "lose", "wipe",
-		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "mtu", "abandon", "swap-disk":
+		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "mtu", "abandon", "swap-disk",
+		"hang-disk", "fail-disk", "resume-disk":
 		return s.eachHost(name, args, lasts)
 	case "cut", "oneway", "flap", "reset":
 		return s.pair(name, args, every, lasts)
@@ -327,6 +331,7 @@ func (s *simulation) applyFault(name string, args []string) error {
 		for _, h := range s.hosts {
 			s.fixClock(h)
 			s.resume(h)
+			h.resumeDisk()
 		}
 		return nil
 	}
@@ -486,6 +491,15 @@ func (s *simulation) oneHost(name string, h *simHost, lasts time.Duration) error
 		h.diskRejectsWrites = true
 		h.disk.FailSync(leveldb.TypeJournal, 1)
 		s.after(lasts, func() error { return s.healDisk(h) })
+	case "hang-disk":
+		h.disk.Hang()
+		s.after(lasts, func() error { h.disk.Resume(); return nil })
+	case "fail-disk":
+		h.diskRejectsWrites = true
+		h.failsSyncs.Store(true)
+		s.after(lasts, func() error { h.failsSyncs.Store(false); return nil })
+	case "resume-disk":
+		h.resumeDisk()
 	case "unreadable":
 		h.unreadable.Add(1)
 		s.after(lasts, func() error { h.unreadable.Add(-1); return s.healDisk(h) })

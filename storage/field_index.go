@@ -8,12 +8,12 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/record"
@@ -31,7 +31,7 @@ type FieldIndexes struct {
 	listing *ListingIndex
 	trees   *MerkleTrees
 
-	mu       sync.Mutex                               // held while the set of indexes changes
+	mu       pacing.Mutex                             // held while the set of indexes changes
 	byBucket atomic.Pointer[map[string][]*fieldIndex] // replaced, never modified
 }
 

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"math/bits"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -37,7 +37,7 @@ type groupTable struct {
 	// regrouping is true while a bucket's replica count changes. No tree is valid meanwhile.
 	regrouping atomic.Bool
 
-	timestampsMu     sync.Mutex    // held while the timestamps of any group change
+	timestampsMu     pacing.Mutex  // held while the timestamps of any group change
 	incompleteBefore atomic.Uint64 // see record.MetaIncompleteBefore
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -178,7 +179,7 @@ const hintAgeResolution = int64(time.Minute)
 
 // hintTarget counts the hints for one node.
 type hintTarget struct {
-	divergentMu sync.Mutex // held while a divergence mark is written; locked before mu
+	divergentMu pacing.Mutex // held while a divergence mark is written; locked before mu
 
 	mu        sync.Mutex // guards the fields below
 	bytes     int64      // includes hints that are being written

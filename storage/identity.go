@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/record"
@@ -35,7 +35,7 @@ type incarnation struct {
 	floor atomic.Uint64
 
 	// floorMu is held until a removal is written, so that a lower floor cannot overwrite a higher one.
-	floorMu sync.Mutex
+	floorMu pacing.Mutex
 }
 
 func (i *incarnation) actor() vclock.Actor { return vclock.Actor(i.id.Load()) }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -14,7 +15,7 @@ const stripeCount = 4096
 // stripe is one of the locks that serialize writes. All keys of a Merkle leaf share a stripe. Code
 // that needs several stripes locks them in ascending order of their indexes.
 type stripe struct {
-	sync.Mutex
+	pacing.Mutex
 	generation atomic.Uint64 // counts finished writes; see database.cache
 	sizeClass  atomic.Int32  // of the object last read or written; see database.acquireReadSlot
 }

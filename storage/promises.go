@@ -2,11 +2,11 @@ package storage
 
 import (
 	"fmt"
-	"sync"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/register"
@@ -26,7 +26,7 @@ type Promises struct {
 
 // groupPromise is the acceptor state of one replica group.
 type groupPromise struct {
-	mu       sync.Mutex                       // held while the promise changes
+	mu       pacing.Mutex                     // held while the promise changes
 	enforced atomic.Pointer[register.Promise] // the promise that writes obey; nil if there is none
 	durable  atomic.Pointer[register.Promise] // the latest promise that is on disk
 	waived   atomic.Uint64                    // see Promises.WaivedBelow; written under mu

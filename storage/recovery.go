@@ -7,11 +7,11 @@ import (
 	"math/bits"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -40,7 +40,7 @@ type Recovery struct {
 	groups           *groupTable
 	onObjectsMissing func() error // Config.OnObjectsMissing; may be nil
 
-	mu      sync.Mutex                  // held from the start of a change until it is synced
+	mu      pacing.Mutex                // held from the start of a change until it is synced
 	current atomic.Pointer[excludedSet] // nil if all groups count in read quorums
 }
 

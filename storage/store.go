@@ -11,6 +11,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/cache"
 	"github.com/rondodb/rondo/storage/engine/directory"
@@ -74,7 +75,7 @@ type Store struct {
 	mayHaveLostData bool   // the start was unclean or skipped records, so the incarnation is new
 	dataLoss        string // ID of the data loss or rollback; "" if there was none
 
-	setPartitionsMu sync.Mutex     // serializes SetPartitions
+	setPartitionsMu pacing.Mutex   // serializes SetPartitions
 	monitors        sync.WaitGroup // goroutines that run until Close
 	hasFailingRead  atomic.Bool    // see HasFailingRead
 

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -34,8 +34,8 @@ type MerkleTrees struct {
 	// defaultGeneration is that of partitions without a mark, so a new database needs no marks.
 	defaultGeneration uint64
 
-	rebuildMu sync.Mutex // serializes rebuild
-	regroupMu sync.Mutex // held while a bucket's replica count changes; guards the fields below
+	rebuildMu pacing.Mutex // serializes rebuild
+	regroupMu pacing.Mutex // held while a bucket's replica count changes; guards the fields below
 
 	// rebuildingLeavesOf is the partition whose listing entries are complete and whose leaves are
 	// being rebuilt. regroup sets it to -1 to make that rebuild start over.

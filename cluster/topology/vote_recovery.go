@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"math"
 	"net/url"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -67,7 +67,7 @@ type voteRecovery struct {
 
 	onlyRevision atomic.Uint64 // the one revision that this node votes on despite mayHaveLostVotes
 
-	mu     sync.Mutex         // guards record
+	mu     pacing.Mutex       // guards record
 	record voteRecoveryRecord // as it is on disk
 
 	// These mirror record, so that readers need not wait for the disk.

@@ -5,6 +5,7 @@
 //   - [Throttle] makes background work pause in proportion to that latency.
 //   - [RateLimiter] enforces an operator's limit on the transfer rate of ring changes.
 //   - [Backoff] and [Retry] space out the attempts of a failing operation.
+//   - [Mutex] is a lock that may be held during I/O.
 package pacing
 
 import (

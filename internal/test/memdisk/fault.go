@@ -38,13 +38,38 @@ func (d *Disk) Inject(f Fault) (remove func()) {
 func (d *Disk) checkFaults(op Op, fd storage.FileDesc) error {
 	d.mu.Lock()
 	injected := d.injected
+	resumed := d.resumed
 	d.mu.Unlock()
+	mayHang := (op == OpWrite || op == OpSync) && fd.Type != storage.TypeManifest
+	if resumed != nil && mayHang {
+		<-resumed
+	}
 	for _, f := range injected {
 		if err := (*f)(op, fd); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// Hang blocks writes and fsyncs until Resume or Detach. Those of manifests are exempt, because
+// goleveldb holds a sync.Mutex during them, which would stop virtual time.
+func (d *Disk) Hang() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.resumed == nil {
+		d.resumed = make(chan struct{})
+	}
+}
+
+// Resume ends a Hang, if there is one.
+func (d *Disk) Resume() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.resumed != nil {
+		close(d.resumed)
+		d.resumed = nil
+	}
 }
 
 // FailSync makes the nth sync from now of a file of these types fail once with syscall.EIO; 1 is
@@ -135,6 +160,7 @@ func (d *Disk) FlipBit(rng *rand.Rand, types storage.FileType) (fd storage.FileD
 // operation is in progress. Crash, Clone, Files, Edit, FlipBit and Used still work.
 func (d *Disk) Detach() {
 	d.mu.Lock()
-	defer d.mu.Unlock()
 	d.detached = true
+	d.mu.Unlock()
+	d.Resume()
 }

@@ -6,7 +6,7 @@
 //
 // This package never sleeps, and inside a testing/synctest bubble a Fault should not either:
 // goleveldb holds its mutexes during storage calls, and virtual time does not advance while a
-// goroutine waits for a mutex.
+// goroutine waits for a mutex. Use Hang, which blocks only where that is safe.
 //
 // As in goleveldb's file storage, the directory is synced only by SyncDir, by SetMeta, and by
 // syncing a manifest.
@@ -50,8 +50,9 @@ type Disk struct {
 	pending  []rename  // changes since then, in order
 	locked   bool
 	detached bool
-	injected []*Fault // never modified in place
-	capacity int64    // bytes; 0 = no limit
+	injected []*Fault      // never modified in place
+	resumed  chan struct{} // closed by Resume; nil unless the disk hangs
+	capacity int64         // bytes; 0 = no limit
 }
 
 // directory maps names to contents.

@@ -3,10 +3,11 @@ package disk
 import (
 	"cmp"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/rondodb/rondo/internal/pacing"
 )
 
 // journal is an open write-ahead log.
@@ -19,8 +20,8 @@ type journal struct {
 	synced    atomic.Int64 // bytes on disk; changes under mu
 	writeback writeback    // needs no lock, because goleveldb writes one record at a time
 
-	mu        sync.Mutex // held during fsync and close; guards the fields below
-	dirSynced bool       // the journal's directory entry is on disk
+	mu        pacing.Mutex // held during fsync and close; guards the fields below
+	dirSynced bool         // the journal's directory entry is on disk
 	closed    bool
 }
 
