@@ -17,10 +17,12 @@ KEYS     ?= 8000000
 BENCH    ?= .
 DURATION ?= 45m
 
-# What stress runs, how often, and its longest pause.
+# What stress runs, how often, and its longest pause. 60 runs find a failure rate of 5 % in 95 % of the cases.
 PACKAGES ?= ./...
 RUN      ?= .
-COUNT    ?= 3
+TAGS     ?=
+EFFORT   ?= quick
+COUNT    ?= 60
 PAUSE    ?= 100ms
 
 # The cluster sizes of bench-scale.
@@ -87,10 +89,13 @@ clean: ## remove what make has built
 fmt: ## format the Go code
 	$(TOOL) gofumpt -l -w .
 
-.PHONY: lint
-lint: lint-js ## check formatting, go vet, staticcheck, types on macOS and Windows, the Helm chart, JavaScript
+.PHONY: vet
+vet: ## check formatting, and run go vet
 	@files=$$($(TOOL) gofumpt -l .); if [ -n "$$files" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$files"; exit 1; fi
 	$(GO) vet -tags system ./...
+
+.PHONY: lint
+lint: vet lint-js ## check formatting, go vet, staticcheck, types on macOS and Windows, the Helm chart, JavaScript
 	$(TOOL) staticcheck -tags system ./...
 	$(GO) -C internal/tools run ./typecheck ../.. darwin windows
 	$(GO) -C internal/tools/kubernetes test -count=1 -vet=off .
@@ -137,9 +142,9 @@ soak: ## mixed workloads under faults for DURATION, with results in bin/soak; ne
 	$(GO) test -tags system -count=1 -vet=off -v -timeout 0 -run '^TestSoak$$' ./internal/test/faults -soak=$(DURATION) -soak-output=$(CURDIR)/bin/soak
 
 .PHONY: stress
-stress: ## find flaky tests: run the quick tests COUNT times with random pauses; PACKAGES and RUN select some
+stress: ## find flaky tests: run tests COUNT times with random pauses; select them with PACKAGES, RUN, TAGS=system, EFFORT=full
 	$(GO) -C internal/tools build -o '$(CURDIR)/bin/stall' ./stall
-	RONDO_EFFORT=quick $(GO) test -count=$(COUNT) -vet=off -p 4 -timeout $(TIMEOUT) -exec '"$(CURDIR)/bin/stall" -max $(PAUSE)' -run '$(value RUN)' $(PACKAGES)
+	RONDO_EFFORT=$(EFFORT) $(GO) test -tags '$(TAGS)' -count=$(COUNT) -vet=off -p 4 -timeout $(TIMEOUT) -exec '"$(CURDIR)/bin/stall" -max $(PAUSE)' -run '$(value RUN)' $(PACKAGES)
 
 ## Parts of test-full
 

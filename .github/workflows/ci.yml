@@ -16,18 +16,22 @@ env:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [basic, processes, integrations, full] # all stages of .ci/run
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       # .ci/run installs Debian packages, some of which Ubuntu does not have.
-      - run: .ci/run-in-docker
+      - run: .ci/run-in-docker ${{ matrix.stage }}
       - name: Upload the histories and logs of failed simulations
         if: failure() || cancelled()
         uses: actions/upload-artifact@v7
         with:
-          name: failures-linux-${{ github.run_attempt }}
+          name: failures-linux-${{ matrix.stage }}-${{ github.run_attempt }}
           path: ${{ env.TEST_ARTIFACTS }}
           if-no-files-found: ignore
 
