@@ -369,6 +369,7 @@ tests:
     input_series:
       - {series: 'up{job="rondo", instance="n1"}', values: 1x70}
       - {series: 'rondo_members{health="dead", state="member"}', values: 1x70}
+      - {series: 'rondo_impaired{cause="unreachable"}', values: 1x70}
       - {series: 'rondo_repair_lag_seconds', values: 3600+60x70}
     promql_expr_test:
       - expr: *firing

@@ -1,9 +1,14 @@
 package cli
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/health"
 )
 
 // ringStory is a cluster whose ring changes as a test tells it: each look at the ring goes a step
@@ -43,6 +48,8 @@ func (y *ringStory) answer(r *http.Request, body string) (int, string) {
 		return 200, step.ring
 	case "GET /v1/cluster":
 		return 200, step.cluster()
+	case "GET /v1/cluster/health":
+		return step.health()
 	case "GET /v1/node":
 		if step.node != "" {
 			y.node = step.node
@@ -78,6 +85,19 @@ func (y *ringStory) answer(r *http.Request, body string) (int, string) {
 		return status(text)
 	}
 	return 0, ""
+}
+
+func (s ringStep) health() (int, string) {
+	var cluster api.Cluster
+	var ring api.Ring
+	if err := errors.Join(json.Unmarshal([]byte(s.cluster()), &cluster), json.Unmarshal([]byte(s.ring), &ring)); err != nil {
+		return 500, err.Error()
+	}
+	summary, err := json.Marshal(health.Evaluate(&cluster, &ring, nil, nil))
+	if err != nil {
+		return 500, err.Error()
+	}
+	return 200, string(summary)
 }
 
 func (s ringStep) cluster() string {

@@ -155,7 +155,6 @@ func TestStatusShowsRegions(t *testing.T) {
 	assert.Equal(t, 1, code, stdout)
 	words := strings.Join(strings.Fields(stdout), " ")
 	for _, want := range []string{
-		"Degraded: region us is unreachable",
 		"REGION ROLE NODES UP LAG eu primary 1 of 1 0s ap replica 1 of 1 unknown us replica 0 of 1 1m32s",
 		"NODE STATE HEALTH REGION ZONE",
 		"n2 member dead us",

@@ -1,0 +1,268 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/cluster/health"
+	"github.com/rondodb/rondo/internal/test/race"
+)
+
+// TestGrayFaults compares what health and safe-to-stop promise with what requests experience, while nodes
+// are alive but cannot work. It knows nothing about how they reach their verdicts.
+func TestGrayFaults(t *testing.T) {
+	race.SkipSlow(t)
+	first, count := seedRange(1)
+	for seed := first; seed < first+count; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			withAPI(t, nil, func(t *testing.T, a *apiTest) {
+				t.Logf("to repeat: go test ./node -run 'TestGrayFaults$' -v -count=5 -seed=%d", seed)
+				r := newGrayRun(a, seed)
+				r.setUp(3 + r.random.IntN(2)*r.random.IntN(3))
+				for range 2 {
+					r.runIncident()
+				}
+			})
+		})
+	}
+}
+
+// The moved node accepts no ballot until the ring is renewed, and that needs both other nodes.
+func TestFirstYesAfterAMovedDirectory(t *testing.T) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		r := newGrayRun(a, 1)
+		r.setUp(3)
+		r.step("drain n1", "snapshot n1", "restore n1", "start n1")
+		require.True(t, r.stopAtFirstYes("n3", "n2", 30*time.Second), "safe-to-stop has approved")
+		r.wantRequestsToSucceed("safe-to-stop has approved n2")
+	})
+}
+
+func TestHungDisksOfAMajorityAreAnOutage(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "hang-disk n2", "wait 10s"}, func(t *testing.T, a *apiTest) {
+		require.Regexp(t, "^Degraded: the disk of n2 is stalled;", a.healthSeenBy("n1").Message)
+		a.wantPage("n2", "/metrics", `rondo_impaired{cause="disk_stalled",member="n2"} 1`)
+		refusal := a.call("n3", http.MethodGet, "cluster/safe-to-stop?node=n1", "")
+		require.Equal(t, http.StatusConflict, refusal.Status)
+		require.Regexp(t, "n2: .*check the disk", refusal.Detail)
+		a.ok("n3", http.MethodGet, "cluster/safe-to-stop?node=n2", "")
+
+		a.do("hang-disk n3", "wait 10s")
+		require.Regexp(t, "^Unavailable: .* the disks of n2 and n3 are stalled;", a.healthSeenBy("n1").Message)
+
+		a.do("heal", "wait 5s")
+		a.wantHealthyWithoutWarnings()
+	})
+}
+
+const (
+	grayDetectionTime = 10 * time.Second
+	grayRecoveryTime  = 30 * time.Second
+)
+
+var grayBuckets = []struct{ name, settings string }{
+	{"siblings", `{}`},
+	{"lww", `{"resolve":"lww"}`},
+	{"merge", mergeSettings},
+	{"linearizable", linearizableSettings},
+}
+
+// grayValue does not fit into one packet.
+var grayValue = `{"text":"` + strings.Repeat("x", 2000) + `"}`
+
+// grayRun is one seed of TestGrayFaults.
+type grayRun struct {
+	*apiTest
+	random *rand.Rand
+}
+
+func newGrayRun(a *apiTest, seed uint64) *grayRun {
+	a.s.random = rand.New(rand.NewPCG(seed, 1))
+	return &grayRun{apiTest: a, random: rand.New(rand.NewPCG(seed, 2))}
+}
+
+// step runs script commands, and logs them as the plan of the seed.
+func (r *grayRun) step(lines ...string) {
+	r.t.Helper()
+	r.t.Log(time.Since(r.s.began).Round(time.Millisecond), strings.Join(lines, "; "))
+	r.do(lines...)
+}
+
+func (r *grayRun) setUp(nodes int) {
+	r.step(fmt.Sprint("cluster ", nodes))
+	for _, bucket := range grayBuckets {
+		r.createBucket(bucket.name, bucket.settings)
+	}
+	r.wantRequestsToSucceed("there is no fault")
+}
+
+// shuffledNodes returns the names of all nodes in a random order.
+func (r *grayRun) shuffledNodes() (names []string) {
+	for _, i := range r.random.Perm(len(r.s.hosts)) {
+		names = append(names, r.s.hosts[i].name)
+	}
+	return names
+}
+
+func (r *grayRun) runIncident() {
+	nodes := r.shuffledNodes()
+	faults := r.random.IntN(3)
+	if faults == 0 || r.random.IntN(4) == 0 {
+		r.replaceDirectory(nodes[2])
+	}
+	for i := range faults {
+		r.injectFault(nodes[i], nodes[i+1])
+	}
+	if faults > 0 {
+		r.awaitDetection(r.random.IntN(2) == 0)
+		r.checkHealth()
+	}
+	r.rollingRestart()
+
+	r.t.Log("all faults end")
+	require.NoError(r.t, r.s.endFaults())
+	time.Sleep(grayRecoveryTime)
+	r.wantHealthyWithoutWarnings()
+	r.wantRequestsToSucceed("all faults have ended")
+}
+
+// replaceDirectory restarts a node from a copy of its directory, or from an earlier state of its volume.
+func (r *grayRun) replaceDirectory(node string) {
+	if r.random.IntN(2) == 0 {
+		r.step("drain "+node, "snapshot "+node, "restore "+node, "start "+node)
+		return
+	}
+	r.step("snapshot "+node, "crash "+node, "start "+node, "wait 5s")
+	r.wantRequestsToSucceed("there is no fault")
+	r.step("rollback "+node, "start "+node)
+}
+
+func (r *grayRun) injectFault(node, other string) {
+	offsets := []string{"+2h", "-2h", "+1m", "+8760h"}
+	faults := []string{
+		"hang-disk " + node,
+		"fail-disk " + node,
+		"full " + node,
+		"clock " + node + " " + offsets[r.random.IntN(len(offsets))],
+		"mtu " + node,
+		"oneway " + node + " " + other,
+		"closed " + node,
+	}
+	r.step(faults[r.random.IntN(len(faults))])
+}
+
+// awaitDetection lets the faults last for grayDetectionTime. Requests may fail meanwhile.
+func (r *grayRun) awaitDetection(withTraffic bool) {
+	r.t.Log("traffic:", withTraffic)
+	const requests = 20
+	var traffic sync.WaitGroup
+	for i := range requests {
+		if withTraffic {
+			path := fmt.Sprintf("kv/%s/traffic%d?timeout=400ms", grayBuckets[i%len(grayBuckets)].name, i)
+			traffic.Go(func() { r.call(r.s.hosts[i%len(r.s.hosts)].name, http.MethodPut, path, grayValue) })
+		}
+		time.Sleep(grayDetectionTime / requests)
+	}
+	r.s.onClose = append(r.s.onClose, traffic.Wait)
+}
+
+// checkHealth sends requests if any node promises quorums.
+func (r *grayRun) checkHealth() {
+	for _, node := range r.shuffledNodes() {
+		response := r.call(node, http.MethodGet, "cluster/health", "")
+		if response.Status == 0 {
+			continue // it cannot open its store
+		}
+		require.Equal(r.t, http.StatusOK, response.Status, response.Body)
+		summary := decodeResponse[struct{ Status, Message string }](r.t, response)
+		r.t.Logf("%s: %s", node, summary.Message)
+		if summary.Status != health.Unavailable {
+			r.wantRequestsToSucceed("health has promised quorums")
+			require.NotEqual(r.t, health.Healthy, summary.Status, "the status during a fault")
+			return
+		}
+	}
+}
+
+// rollingRestart restarts nodes as soon as safe-to-stop allows it, and skips those for which it does not.
+func (r *grayRun) rollingRestart() {
+	asked := r.shuffledNodes()
+	for i, node := range r.shuffledNodes()[:3] {
+		if !r.stopAtFirstYes(asked[i], node, 8*time.Second) {
+			continue
+		}
+		r.wantRequestsToSucceed("safe-to-stop has approved " + node)
+
+		r.t.Log("start", node)
+		h, err := r.s.host(node)
+		require.NoError(r.t, err)
+		require.NoError(r.t, r.s.reopen(h))
+	}
+}
+
+// stopAtFirstYes reports whether safe-to-stop has approved within a time limit.
+func (r *grayRun) stopAtFirstYes(asked, node string, limit time.Duration) bool {
+	for began := time.Now(); time.Since(began) < limit; time.Sleep(20*time.Millisecond + time.Since(began)/10) {
+		if r.call(asked, http.MethodGet, "cluster/safe-to-stop?node="+node, "").Status == http.StatusOK {
+			r.t.Log(asked, "approves")
+			r.step("drain " + node)
+			return true
+		}
+	}
+	return false
+}
+
+// balancedNodes returns the nodes to which the supplied load balancers would send requests.
+func (r *grayRun) balancedNodes() []string {
+	for _, path := range []string{"/readyz", "/readyz?quorum=false"} {
+		nodes := slices.DeleteFunc(r.s.namesOfRunning(), func(node string) bool {
+			return r.callPath(node, http.MethodGet, path, "").Status != http.StatusOK
+		})
+		if len(nodes) > 0 {
+			return nodes
+		}
+	}
+	return nil
+}
+
+func (s *simulation) namesOfRunning() (names []string) {
+	for _, h := range s.hosts {
+		if h.node != nil {
+			names = append(names, h.name)
+		}
+	}
+	return names
+}
+
+// wantRequestsToSucceed writes and reads in each type of bucket, through each node that would get requests.
+// No request is retried.
+func (r *grayRun) wantRequestsToSucceed(because string) {
+	r.t.Helper()
+	nodes := r.balancedNodes()
+	require.NotEmpty(r.t, nodes, "ready nodes, although %s", because)
+	for _, node := range nodes {
+		for _, bucket := range grayBuckets {
+			for i := range 3 {
+				path := fmt.Sprintf("kv/%s/%s-%d", bucket.name, node, i)
+				r.wantSuccess(because, node, http.MethodPut, path+"?ttl=1h", grayValue)
+				r.wantSuccess(because, node, http.MethodGet, path, "")
+			}
+		}
+		r.wantSuccess(because, node, http.MethodPost, "txn", `[{"bucket":"linearizable","put":"a","value":1},{"bucket":"linearizable","put":"b","value":1}]`)
+	}
+}
+
+func (r *grayRun) wantSuccess(because, node, method, path, body string) {
+	r.t.Helper()
+	response := r.call(node, method, path, body, "Content-Type", "application/json")
+	require.Equal(r.t, http.StatusOK, response.Status, "%s, but %s %s through %s fails at %v: %s", because, method, path, node, time.Since(r.s.began), cmp.Or(response.Body, response.Detail))
+}
