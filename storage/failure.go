@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	lderrors "github.com/syndtr/goleveldb/leveldb/errors"
 
 	"github.com/rondodb/rondo/ring"
@@ -99,6 +100,27 @@ func (s *Store) Healthy() error {
 		return &readOnlyError{err}
 	}
 	return err
+}
+
+// diskProbeInterval is the time between probes of the disk.
+const diskProbeInterval = 2 * time.Second
+
+// probeDisk uses the journal regularly, so that Healthy reports a hung or failing disk before a client
+// meets it. Only the time in system calls counts as a stall, not that in goleveldb's write pauses.
+func (d *database) probeDisk() {
+	for d.sleep(diskProbeInterval) {
+		// An fsync with nothing to write may not reach the device.
+		if d.disk.IsIdle() && !d.volume.isLow() {
+			var batch leveldb.Batch
+			recovery.PutSyncRecord(&batch, d.disk)
+			if err := d.write(&batch); err != nil {
+				d.log.Debug("cannot write the probe of the disk", "error", err)
+			}
+		}
+		if err := d.disk.Probe(); err != nil {
+			return // the disk has reported its failure, which lasts until the store is reopened
+		}
+	}
 }
 
 // CheckDirectory returns an error that wraps ErrDirectoryLost if the data directory was emptied or replaced

@@ -82,6 +82,7 @@ func Open(cfg Config) (*Store, error) {
 
 	s.db.disk.StartGroupCommit()
 	s.monitors.Go(s.space.monitor)
+	s.monitors.Go(s.db.probeDisk)
 	s.monitors.Go(s.retryFailedReads)
 	s.monitors.Go(s.mergeQuarantinedFiles)
 	if cfg.Backend == nil { // otherwise the database is not in the directory

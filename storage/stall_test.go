@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,5 +51,67 @@ func TestStalledDiskRefusesWrites(t *testing.T) {
 		mustClose(t, s)
 		// a goroutine of goleveldb looks up once a second whether its database is closed
 		time.Sleep(2 * time.Second)
+	})
+}
+
+func TestIdleStoreNoticesDiskFaults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // a goroutine of goleveldb outlives Close
+		live := memdisk.New()
+		s := mustOpen(t, small(t, live))
+		assert.NoError(t, s.PutMeta("data", make([]byte, 4096)))
+		live.Hang()
+		for range 10 {
+			time.Sleep(7100 * time.Millisecond)
+			assert.ErrorIs(t, s.Healthy(), ErrStalled)
+		}
+		live.Resume()
+		synctest.Wait()
+		assert.NoError(t, s.Healthy())
+
+		live.SetCapacity(live.Used() + 200)
+		time.Sleep(time.Minute)
+		assert.True(t, s.Stats().Full)
+		live.SetCapacity(0)
+		time.Sleep(2 * spaceCheckInterval)
+		assert.False(t, s.Stats().Full)
+		assert.NoError(t, s.Healthy(), "probes must not use the reserve")
+
+		live.FailSync(storage.TypeJournal, 1)
+		time.Sleep(diskProbeInterval + time.Second)
+		assert.ErrorIs(t, s.Healthy(), ErrFailed)
+		assert.ErrorIs(t, s.Close(), ErrFailed)
+	})
+}
+
+func TestWritePauseIsNoStallAndHidesNone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // a goroutine of goleveldb outlives Close
+		live := memdisk.New()
+		s := mustOpen(t, small(t, live))
+		defer mustClose(t, s)
+		flush := make(chan struct{})
+		live.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
+			if op == memdisk.OpSync && fd.Type == storage.TypeTable {
+				<-flush
+			}
+			return nil
+		})
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for range 4 {
+				assert.NoError(t, s.PutMeta("large", make([]byte, s.cfg.WriteBuffer)))
+			}
+		})
+		time.Sleep(time.Minute)
+		assert.False(t, s.db.disk.IsIdle(), "the writer must be waiting")
+		assert.NoError(t, s.Healthy())
+
+		live.Hang()
+		time.Sleep(8 * time.Second)
+		assert.ErrorIs(t, s.Healthy(), ErrStalled)
+		live.Resume()
+		close(flush)
+		writer.Wait()
 	})
 }

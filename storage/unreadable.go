@@ -50,7 +50,7 @@ func (s *Store) retryFailedReads() {
 // retryFailedRead repeats a read until it no longer fails with EIO. If that takes longer than
 // directory.UnreadableFor, it reports corruption.
 func (s *Store) retryFailedRead(failed *disk.ReadError) {
-	backoff := pacing.Backoff{Initial: time.Second, Max: time.Minute}
+	backoff := pacing.Backoff{Initial: time.Second, Max: 10 * time.Second}
 	waited := time.Duration(0) // excludes time during which the process was suspended
 	for waited < directory.UnreadableFor {
 		delay := backoff.Next()

@@ -71,7 +71,7 @@ type Disk struct {
 
 	journalSyncs histogram     // latency of fsyncs of journals
 	otherSyncs   histogram     // latency of fsyncs of tables, manifests and the directory
-	journalOps   stallDetector // writes and fsyncs of journals
+	journalOps   stallDetector // operations on journals; other fsyncs may be slow, and no request waits for them
 	readOps      stallDetector // reads of tables
 }
 
@@ -136,12 +136,7 @@ func (d *Disk) fsync(latencies *histogram, operation string, sync func() error) 
 		return err
 	}
 	start := time.Now()
-	slot := -1
-	if latencies == &d.journalSyncs { // other fsyncs may be slow, and no request waits for them
-		slot = d.journalOps.begin()
-	}
 	err := sync()
-	d.journalOps.end(slot)
 	latencies.observe(time.Since(start))
 	if err != nil {
 		return d.RecordFailure(operation, err)
@@ -196,7 +191,9 @@ func (d *Disk) createJournal(fd storage.FileDesc) (storage.Writer, error) {
 	default:
 	}
 
+	slot := d.journalOps.begin()
 	writer, err := d.Storage.Create(fd)
+	d.journalOps.end(slot)
 	if err != nil {
 		return nil, fmt.Errorf("create %s: %w", fd, err)
 	}

@@ -58,10 +58,26 @@ func (j *journal) Write(p []byte) (int, error) {
 func (j *journal) Sync() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	written := j.written.Load()
-	if j.closed || written == j.synced.Load() {
+	if j.closed || j.written.Load() == j.synced.Load() {
 		return j.disk.Failure()
 	}
+	return j.syncLocked()
+}
+
+// probe is like Sync, but uses the disk even if everything is synced.
+func (j *journal) probe() error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.closed {
+		return nil
+	}
+	return j.syncLocked()
+}
+
+func (j *journal) syncLocked() error {
+	slot := j.disk.journalOps.begin()
+	defer j.disk.journalOps.end(slot)
+	written := j.written.Load()
 	if err := j.disk.fsync(&j.disk.journalSyncs, "sync "+j.fd.String(), j.writer.Sync); err != nil {
 		return err
 	}
