@@ -51,6 +51,9 @@ func (r *Repairer) localStopRisks(layout *ring.Layout) []string {
 
 // peerStopRisks describes the data that this node still needs from a peer.
 func (r *Repairer) peerStopRisks(layout *ring.Layout, peer ring.NodeID) []string {
+	if len(r.config.Store.RecoveringGroups()) == 0 {
+		return nil // without the lock, whose owner may be waiting for a stalled disk
+	}
 	r.recovery.mu.Lock()
 	defer r.recovery.mu.Unlock()
 

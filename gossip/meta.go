@@ -73,6 +73,7 @@ const (
 	flagWantsToJoin              // asks to become a member
 	flagHasData                  // a member of its ring has held a key at some time
 	flagOutOfService             // see Membership.OutOfService
+	flagDiskFailed               // see Node.DiskFailed
 )
 
 var (
@@ -89,6 +90,7 @@ func (m *nodeMeta) hasAcceptedProposal() bool { return m.Flags&flagAccepted != 0
 func (m *nodeMeta) wantsToJoin() bool         { return m.Flags&flagWantsToJoin != 0 }
 func (m *nodeMeta) hasData() bool             { return m.Flags&flagHasData != 0 }
 func (m *nodeMeta) isOutOfService() bool      { return m.Flags&flagOutOfService != 0 }
+func (m *nodeMeta) hasFailedDisk() bool       { return m.Flags&flagDiskFailed != 0 }
 
 func (m *nodeMeta) setFlag(flag uint8, on bool) {
 	m.Flags &^= flag
@@ -191,6 +193,11 @@ func (m *nodeMeta) validate() error {
 // SetDraining announces that this node is shutting down.
 func (m *Membership) SetDraining() {
 	m.table.updateOwnMeta(func(own *nodeMeta) { own.setFlag(flagDraining, true) })
+}
+
+// SetDiskFailed announces that this node is about to leave because of its disk.
+func (m *Membership) SetDiskFailed() {
+	m.table.updateOwnMeta(func(own *nodeMeta) { own.setFlag(flagDiskFailed, true) })
 }
 
 // updateOwnMeta changes this node's metadata and announces it. change runs with mu held.

@@ -371,6 +371,8 @@ func (t *nodeTable) logLiveness(id ring.NodeID, e *entry) {
 	switch {
 	case e.up:
 		message = "node is alive"
+	case e.meta.hasFailedDisk():
+		message = "node has left because of its disk"
 	case e.meta.isDraining():
 		message = "node was stopped"
 	}

@@ -34,6 +34,7 @@ type Node struct {
 	Weight      int
 	Health      string // Alive, Unreachable or Dead
 	Draining    bool   // shutting down, or stopped cleanly
+	DiskFailed  bool   // it has left because of its disk, and returns when it can reopen its store
 	Member      bool   // in the Members of the current layout
 	Joining     bool   // not a member yet, but will be after the ring change in progress
 	WantsToJoin bool   // asks to become a member: it was never in a ring, or was removed automatically
@@ -191,6 +192,7 @@ func (e *entry) snapshot(id ring.NodeID) *nodeState {
 			Version:       e.meta.Version,
 			Weight:        int(e.meta.Weight),
 			Draining:      e.meta.isDraining(),
+			DiskFailed:    e.meta.hasFailedDisk(),
 			LayoutVersion: e.meta.LayoutVersion,
 			WantsToJoin:   e.meta.wantsToJoin(),
 			Secret:        e.meta.fingerprints(),

@@ -19,6 +19,8 @@ type peerRecord struct {
 	Gossip    string `json:"gossip"`          // host:port
 	LastSeen  int64  `json:"away,omitempty"`  // in Unix seconds; 0 if the node was still alive
 	LongLived bool   `json:"lived,omitempty"` // see entry.longLived
+
+	DiskFailed bool `json:"disk_failed,omitempty"` // see Node.DiskFailed
 }
 
 // Limits for the saved peers that are not members.
@@ -112,6 +114,7 @@ func (t *nodeTable) restorePeers(records []peerRecord) {
 		if r.LastSeen == 0 || time.Until(seen) > 0 {
 			seen = time.Now()
 		}
+		r.setFlag(flagDiskFailed, r.DiskFailed)
 		t.entries[r.ID] = &entry{meta: r.nodeMeta, gossipAddr: r.Gossip, lastSeen: seen, longLived: r.LongLived}
 	}
 }
@@ -137,7 +140,7 @@ func (t *nodeTable) collectPeerRecords() (members, others []peerRecord, changed 
 		if t.isForeignNode(id, &e.meta) {
 			continue
 		}
-		r := peerRecord{ID: id, nodeMeta: e.meta, Gossip: e.gossipAddr, LongLived: e.longLived}
+		r := peerRecord{ID: id, nodeMeta: e.meta, Gossip: e.gossipAddr, LongLived: e.longLived, DiskFailed: e.meta.hasFailedDisk()}
 		if !e.up {
 			r.LastSeen = e.lastSeen.Unix()
 		}

@@ -220,6 +220,9 @@ func (n *Node) reopen(ctx context.Context, in *instance, cause storage.ReopenCau
 	if cause == storage.DiskFull && !n.awaitDiskSpace(ctx, in) {
 		return nil
 	}
+	if cause == storage.DiskFailed || cause == storage.DiskFull || cause == storage.Corruption {
+		in.members.SetDiskFailed()
+	}
 	n.mu.Lock()
 	n.instance = nil
 	n.closedReason = "the store is being reopened: " + why.Error()
@@ -261,7 +264,7 @@ func (n *Node) reopen(ctx context.Context, in *instance, cause storage.ReopenCau
 const (
 	reopenDrain            = 5 * time.Second        // for requests in flight
 	reopenFirst            = 200 * time.Millisecond // the first delay of the backoff
-	reopenLast             = 30 * time.Second
+	reopenLast             = 8 * time.Second
 	diskSpaceCheckInterval = 2 * time.Second // between checks of a full disk
 )
 

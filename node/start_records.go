@@ -47,7 +47,8 @@ func (r *startRecords) RecordPeerStarts(of ring.NodeID, starts []uint64) (uint64
 	// The upper half of an ID increases with each start; the lower half is random.
 	isNewer := len(starts) > 0 && starts[0]>>32 >= recorded>>32 && starts[0] != recorded
 	_, isKnown := r.known(of)
-	if err == nil && isKnown && isNewer {
+	// Waiting for a stalled disk would keep the peer from connecting, and from learning of the stall.
+	if err == nil && isKnown && isNewer && r.store.Healthy() == nil {
 		err = r.store.PutMeta(key, binary.BigEndian.AppendUint64(nil, starts[0]))
 		if err == nil {
 			return starts[0], nil

@@ -40,6 +40,7 @@ func (m topologyMembership) Nodes() []topology.Node {
 			Unreachable: n.Health == gossip.Unreachable,
 			DeadFor:     n.DeadFor,
 			Draining:    n.Draining,
+			DiskFailed:  n.DiskFailed,
 			WantsToJoin: n.WantsToJoin,
 			Ring:        n.LayoutVersion,
 		})

@@ -211,7 +211,7 @@ func (r *autoRemover) reviewRemoval(ctx context.Context, v *view, dead []ring.No
 	later := r.reviewInterval(maxReviewInterval)
 	blocked := func(obstacle string) *removalNotice { return &removalNotice{Nodes: dead, BlockedBy: obstacle} }
 
-	if obstacle := cmp.Or(v.describeOutage(dead), v.describeShrinkage(dead), r.describeWeakWrites(ctx, v, dead)); obstacle != "" {
+	if obstacle := cmp.Or(v.describeOutage(dead), v.describeFailedDisk(dead), v.describeShrinkage(dead), r.describeWeakWrites(ctx, v, dead)); obstacle != "" {
 		return blocked(obstacle), later
 	}
 	reports := r.manager.fetchProgressReports(ctx, slices.Concat(liveNodes(v), dead))

@@ -63,6 +63,17 @@ func (v *view) describeOutage(dead []ring.NodeID) string {
 	return ""
 }
 
+// describeFailedDisk names a node that only looks dead, because it cannot reopen its store. It returns
+// with its data when its disk works again.
+func (v *view) describeFailedDisk(dead []ring.NodeID) string {
+	for _, id := range dead {
+		if n := v.node(id); n.DiskFailed {
+			return fmt.Sprintf("the disk of %s has failed: repair or replace the disk, or use %s", n.Name, removeRequest(v.names(dead)...))
+		}
+	}
+	return ""
+}
+
 // describeShrinkage describes why a region has lost too many members already. Otherwise a fault that
 // kills one node after another, such as the load that each removal adds, could erode the cluster.
 func (v *view) describeShrinkage(dead []ring.NodeID) string {

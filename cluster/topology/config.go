@@ -223,6 +223,7 @@ type Node struct {
 	Unreachable  bool          // alive, but this node cannot connect to it, so it counts in no quorum
 	Unresponsive bool          // alive, but misses progress polls, even if connected; set by snapshotView
 	Draining     bool          // shutting down
+	DiskFailed   bool          // it has left because of its disk
 	WantsToJoin  bool          // asks to become a member automatically
 	Ring         uint64        // the ring version that it announces
 	Progress     Progress
