@@ -130,18 +130,44 @@ func (s *Store) CheckDirectory() error { return s.dir.CheckPresent() }
 // directoryCheckInterval is the time between checks that the data directory is still there.
 const directoryCheckInterval = time.Second
 
-// monitorDirectory fails the store when its directory is emptied or replaced. Nothing else would
-// notice, because writes and fsyncs of a deleted file succeed for as long as it is open.
+// monitorDirectory fails the store when its directory is emptied or replaced, and restores single
+// files. Nothing else would notice, because writes and fsyncs of a deleted file succeed while it is open.
 func (s *Store) monitorDirectory() {
 	ticker := time.NewTicker(directoryCheckInterval)
 	defer ticker.Stop()
 	for s.failIfDirectoryLost() == nil {
+		if err := s.restoreDeletedFiles(); err != nil {
+			s.log.Error("cannot restore deleted database files; retrying: check the disk, and keep this node running, or it loses its recent writes", "error", err)
+		}
 		select {
 		case <-s.db.closing:
 			return
 		case <-ticker.C:
 		}
 	}
+}
+
+// restoreDeletedFiles writes the journals and the manifest again if another program has deleted them.
+func (s *Store) restoreDeletedFiles() error {
+	deleted, err := s.backend.RestoreDeleted()
+	if len(deleted) == 0 {
+		return nil
+	}
+	s.journalDeletedAt.Store(new(time.Now()))
+	if err != nil {
+		return fmt.Errorf("restore deleted files %v: %w", deleted, err)
+	}
+	s.log.Error("restored database files that another program has deleted: exclude the data directory from cleanup jobs, because db/*.log is data", "files", deleted)
+	return nil
+}
+
+// JournalDeletedAt returns when the store last found a journal, the manifest or CURRENT deleted, or the
+// zero time if it has not since Open. The store restores such files. It never blocks.
+func (s *Store) JournalDeletedAt() time.Time {
+	if at := s.journalDeletedAt.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
 }
 
 // failIfDirectoryLost returns the error of CheckDirectory. If there is one, all later writes are rejected.

@@ -68,3 +68,60 @@ func TestCopiesAndTransientErrorsAreNoRemoval(t *testing.T) {
 	assert.NoError(t, s.CheckDirectory())
 	require.NoError(t, os.Rename(lock+".was", lock))
 }
+
+func TestDeletedJournalIsRestored(t *testing.T) {
+	rotate := func(path string) error {
+		return errors.Join(os.Rename(path, path+".1"), os.WriteFile(path, nil, 0o600))
+	}
+	for name, c := range map[string]struct {
+		change  func(path string) error
+		pattern string
+	}{
+		"journal":         {os.Remove, "*.log"},
+		"rotated journal": {rotate, "*.log"},
+		"manifest":        {os.Remove, "MANIFEST-*"},
+		"current":         {os.Remove, "CURRENT*"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				defer time.Sleep(time.Minute) // a goroutine of goleveldb outlives Close
+				dir := filepath.Join(t.TempDir(), "data")
+				deleteFiles := func() {
+					synctest.Wait()
+					paths, err := filepath.Glob(filepath.Join(dir, databaseName, c.pattern))
+					require.NoError(t, err)
+					require.NotEmpty(t, paths)
+					for _, path := range paths {
+						require.NoError(t, c.change(path))
+					}
+				}
+				s := mustOpen(t, Config{Dir: dir, WriteBuffer: 64 << 10})
+				require.NoError(t, s.PutMeta("rotates the journal", make([]byte, 128<<10)))
+				mustPut(t, s, testKey(0), "before")
+				time.Sleep(2 * directoryCheckInterval)
+				assert.Zero(t, s.JournalDeletedAt())
+
+				deleteFiles()
+				mustPut(t, s, testKey(1), "unnoticed")
+				time.Sleep(2 * directoryCheckInterval)
+				assert.NotZero(t, s.JournalDeletedAt())
+				mustPut(t, s, testKey(2), "after")
+				synctest.Wait()
+				copyDir(t, dir+".killed", dir)
+				deleteFiles()
+				mustClose(t, s)
+
+				for _, dir := range []string{dir, dir + ".killed"} {
+					s := mustOpen(t, Config{Dir: dir})
+					assert.Empty(t, s.Stats().DataLoss, dir)
+					for i := range 3 {
+						object, _, err := s.Get(testKey(i))
+						assert.NoError(t, err, dir)
+						assert.NotEmpty(t, object, dir)
+					}
+					mustClose(t, s)
+				}
+			})
+		})
+	}
+}

@@ -8,8 +8,7 @@ import (
 	"math/bits"
 	"sync"
 	"sync/atomic"
-
-	"github.com/syndtr/goleveldb/leveldb/storage"
+	"time"
 
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
@@ -55,8 +54,8 @@ type Store struct {
 	cfg     Config
 	log     *slog.Logger
 	dir     *directory.Directory
-	id      ring.NodeID     // constant until the store is reopened; see ResetOnNextOpen
-	backend storage.Storage // the database files; nil if the caller owns them (Config.Backend)
+	id      ring.NodeID // constant until the store is reopened; see ResetOnNextOpen
+	backend *disk.Files // the database files; nil if the caller owns them (Config.Backend)
 
 	db          *database
 	groups      *groupTable
@@ -78,6 +77,8 @@ type Store struct {
 	setPartitionsMu pacing.Mutex   // serializes SetPartitions
 	monitors        sync.WaitGroup // goroutines that run until Close
 	hasFailingRead  atomic.Bool    // see HasFailingRead
+
+	journalDeletedAt atomic.Pointer[time.Time] // see JournalDeletedAt
 
 	// reclaimer tracks DiskSpace.runReclaimLoop. It is not among the monitors because it may block in
 	// goleveldb until the database is closed.

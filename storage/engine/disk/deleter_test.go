@@ -14,7 +14,7 @@ import (
 )
 
 // files opens what a store on real files writes to.
-func files(t *testing.T, path string) Files {
+func files(t *testing.T, path string) *Files {
 	t.Helper()
 	d, err := OpenFiles(path, func(err error) { t.Error(err) })
 	require.NoError(t, err)

@@ -6,54 +6,70 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
 // Files is a storage.Storage for the files of a database in a directory. It can sync the directory,
-// and deletes large files in the background.
+// deletes large files in the background, and restores those that another program has deleted.
 type Files struct {
 	storage.Storage
 	dir     *os.File // stays open, so that a sync never fails for lack of file descriptors
 	deleter *fileDeleter
+
+	mu         sync.Mutex // guards the fields below
+	restorable map[storage.FileDesc]*restorableFile
+	manifest   storage.FileDesc // the newest
 }
 
 // OpenFiles opens the files of a database. It calls onError if a file cannot be deleted in the
 // background.
-func OpenFiles(path string, onError func(error)) (Files, error) {
+func OpenFiles(path string, onError func(error)) (*Files, error) {
 	files, err := storage.OpenFile(path, false)
 	if err != nil {
-		return Files{}, fmt.Errorf("open database files: %w", err)
+		return nil, fmt.Errorf("open database files: %w", err)
 	}
 	dir, err := os.Open(path)
 	if err != nil {
-		return Files{}, errors.Join(fmt.Errorf("open database directory: %w", err), files.Close())
+		return nil, errors.Join(fmt.Errorf("open database directory: %w", err), files.Close())
 	}
 	deleter, err := newFileDeleter(path, onError)
 	if err != nil {
-		return Files{}, errors.Join(err, dir.Close(), files.Close())
+		return nil, errors.Join(err, dir.Close(), files.Close())
 	}
-	return Files{files, dir, deleter}, nil
+	return &Files{Storage: files, dir: dir, deleter: deleter, restorable: map[storage.FileDesc]*restorableFile{}}, nil
 }
 
 // SyncDir syncs the directory entries of the files.
-func (f Files) SyncDir() error { return syncOpenDir(f.dir) }
+func (f *Files) SyncDir() error { return syncOpenDir(f.dir) }
 
 // Remove deletes a file. It removes large files in the background.
-func (f Files) Remove(fd storage.FileDesc) error {
+func (f *Files) Remove(fd storage.FileDesc) error {
+	if err := f.release(fd); err != nil {
+		return err
+	}
 	if f.deleter.enqueue(fd) {
 		return nil
 	}
-	return f.Storage.Remove(fd)
+	err := f.Storage.Remove(fd)
+	if fd.Type == storage.TypeJournal && errors.Is(err, fs.ErrNotExist) {
+		return nil // another program was faster, and the records are in a table by now
+	}
+	return err
 }
 
 // RemoveNow deletes a file immediately.
-func (f Files) RemoveNow(fd storage.FileDesc) error { return f.Storage.Remove(fd) }
+func (f *Files) RemoveNow(fd storage.FileDesc) error { return f.Storage.Remove(fd) }
 
 // Close waits until all queued files are deleted, and closes the directory.
-func (f Files) Close() error {
+func (f *Files) Close() error {
 	f.deleter.close()
-	return errors.Join(f.dir.Close(), f.Storage.Close())
+	var err error
+	for fd := range f.restorable {
+		err = errors.Join(err, f.release(fd))
+	}
+	return errors.Join(err, f.dir.Close(), f.Storage.Close())
 }
 
 // FileID distinguishes a file from a copy of it. A copy has another inode, or a later birth time if

@@ -216,7 +216,7 @@ func removeOrphanedTables(d *disk.Disk) error {
 	}
 
 	remove := d.Storage.Remove
-	if files, ok := d.Storage.(disk.Files); ok {
+	if files, ok := d.Storage.(*disk.Files); ok {
 		remove = files.RemoveNow
 	}
 	for _, table := range tables {
