@@ -41,7 +41,7 @@ type Stats struct {
 	Syncs        uint64         // calls of Sync
 	SyncWaiting  int            // calls of Sync that are waiting now
 	JournalSyncs disk.Histogram // latency of fsyncs of the journal
-	OtherSyncs   disk.Histogram // latency of fsyncs of tables, manifests and the directory
+	OtherSyncs   disk.Histogram // latency of fsyncs of tables, manifests, the directory and probes
 
 	LiveKeys      int64 // keys with a value; expired values count until they are collected
 	LiveKeysKnown bool  // false while the keys are being counted after a start

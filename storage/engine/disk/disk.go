@@ -70,7 +70,7 @@ type Disk struct {
 	manifestBytes         atomic.Int64 // written to manifests since the start
 
 	journalSyncs histogram     // latency of fsyncs of journals
-	otherSyncs   histogram     // latency of fsyncs of tables, manifests and the directory
+	otherSyncs   histogram     // latency of fsyncs of tables, manifests, the directory and probes
 	journalOps   stallDetector // operations on journals; other fsyncs may be slow, and no request waits for them
 	readOps      stallDetector // reads of tables
 }
