@@ -70,6 +70,7 @@ func TestAllNodesSkipsNonMembers(t *testing.T) {
 		for path, page := range fixtures() {
 			f.pages[path] = page
 		}
+		f.pages["/v1/cluster/health"] = `{"status":"healthy"}`
 		f.pages["/v1/cluster/ring"] = `{"ring":4,"hash":"9f8e","partitions":[{"id":0,"owners":["n1",` +
 			`"n2"]}]}`
 		f.pages["/v1/cluster"] = fmt.Sprintf(`{"cluster":"shop","ring":4,"members":[
