@@ -182,6 +182,11 @@ func (in *instance) observedImpairments() (observed []api.Impairment) {
 			Affects: health.ReplicaRoles(),
 			Message: "it cannot be reached; if it is running, check the network in both directions",
 		}
+		switch {
+		case n.DiskFailed:
+			impairment.Cause = api.CauseDiskFailed
+			impairment.Message = "it went offline after a disk error, and returns once it can open its store; see its log" + diskAdvice
+		}
 		observed = append(observed, impairment)
 	}
 	return observed

@@ -232,7 +232,7 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		Replicating:  func(to ring.NodeID) func(error) { return in.repairer.LagMonitor().TrackWrite(to) },
 		MaxValue:     int(in.config.MaxValue),
 		Memory:       inFlight,
-		Freshness:    func(group ring.ReplicaGroup) message.Freshness { return in.repairer.Freshness(group) },
+		Freshness:    in.freshness,
 		PromisesFrom: func() uint64 { return in.topology.PromisesFrom() },
 		Samples:      &in.samples,
 		AwaitStartup: in.members.AwaitEpochCheck,
@@ -244,6 +244,14 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		},
 	}))
 	return err
+}
+
+// freshness makes reads from a single replica prefer other nodes while this one may be missing writes.
+func (in *instance) freshness(group ring.ReplicaGroup) message.Freshness {
+	if in.store.Healthy() != nil {
+		return message.Restarted // it refuses all writes, as if it were down
+	}
+	return in.repairer.Freshness(group)
 }
 
 func (in *instance) buildTransactions() {

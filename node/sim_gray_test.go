@@ -64,6 +64,19 @@ func TestHungDisksOfAMajorityAreAnOutage(t *testing.T) {
 	})
 }
 
+func TestReadsContinueWhileAllDisksStallWrites(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "puts n1 k 4 v w=all dw=all", "hang-disk all", "wait 10s"}, func(t *testing.T, a *apiTest) {
+		a.want("gets n2 k 4", "4 times v")
+		require.Regexp(t, "^Unavailable: quorum writes fail", a.healthSeenBy("n1").Message)
+	})
+}
+
+func TestSingleReplicaReadsAvoidAStalledDisk(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "hang-disk n2", "wait 10s", "puts n1 k 4 v"}, func(_ *testing.T, a *apiTest) {
+		a.want("gets n2 k 4 r=1", "4 times v")
+	})
+}
+
 const (
 	grayDetectionTime = 10 * time.Second
 	grayRecoveryTime  = 30 * time.Second

@@ -14,12 +14,21 @@ import (
 // healthReportMethod asks a node for the problems that only it can know about.
 var healthReportMethod = rpc.Method[struct{}, health.Report]{ID: rpc.HealthReport}
 
+// journalWarningPeriod is how long a deleted journal is reported. RondoHealthWarning fires after half of it.
+const journalWarningPeriod = time.Hour
+
 // ownWarnings lists the problems of this node itself. It must be cheap, and not block. A message says
 // what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset.
 func (in *instance) ownWarnings() []api.Warning {
 	var warnings []api.Warning
 	if problem := in.jobs.AccessProblem(); problem != "" {
 		warnings = append(warnings, api.Warning{Code: api.WarningBackupLocation, Message: problem})
+	}
+	if time.Since(in.store.JournalDeletedAt()) < journalWarningPeriod {
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningJournalDeleted,
+			Message: "another program has deleted the journal or manifest of the database; check in the log that it was restored, and exclude the data directory from cleanup jobs, because db/*.log is data.",
+		})
 	}
 	for _, variable := range in.config.UnknownVariables {
 		warnings = append(warnings, api.Warning{

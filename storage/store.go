@@ -32,6 +32,9 @@ var (
 	// ErrStalled means that the store rejects new writes until the disk responds again.
 	ErrStalled = disk.ErrStalled
 
+	// ErrWritesStalled is an ErrStalled during which reads still work.
+	ErrWritesStalled = disk.ErrWritesStalled
+
 	// ErrLocked means that this process or another one is using the data directory.
 	ErrLocked = disk.ErrLocked
 

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/rondodb/rondo/peer/health"
@@ -38,7 +39,7 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 	if err != nil {
 		return response, err
 	}
-	if err := r.CheckBallot(req.Promise.Ballot); err != nil {
+	if err := cmp.Or(r.store.CheckResponsive(), r.CheckBallot(req.Promise.Ballot)); err != nil {
 		return response, err
 	}
 

@@ -154,8 +154,17 @@ func (s *Store) CheckSpace(isDelete bool) error {
 	return nil
 }
 
-// CheckReadable returns nil if the store can be read. A store with a full disk still can.
+// CheckReadable returns nil if the store can be read. One whose disk is full or stalls only writes still
+// can, which matters if that is so on all nodes.
 func (s *Store) CheckReadable() error {
+	if err := s.CheckResponsive(); !errors.Is(err, storage.ErrWritesStalled) {
+		return err
+	}
+	return nil
+}
+
+// CheckResponsive returns nil if the disk has neither failed nor stalled. It may be full.
+func (s *Store) CheckResponsive() error {
 	if err := s.Healthy(); err != nil && message.OutcomeOf(err) != health.DiskFull {
 		return err
 	}

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"fmt"
 	"syscall"
 )
 
@@ -28,6 +29,9 @@ var (
 // ErrStalled means that the disk has not responded for a while. New writes are rejected at once
 // instead of blocking, until the disk responds again.
 var ErrStalled = errors.New("the disk is stalled")
+
+// ErrWritesStalled is an ErrStalled during which reads still work.
+var ErrWritesStalled = fmt.Errorf("%w for writes", ErrStalled)
 
 // notAppliedError wraps the error of a write that has certainly stored nothing.
 type notAppliedError struct{ error }

@@ -55,11 +55,16 @@ func (w *stallDetector) oldestOperationAge() time.Duration {
 
 // CheckStall returns an error that wraps ErrStalled if an operation has exceeded stallLimit.
 func (d *Disk) CheckStall() error {
-	duration := max(d.journalOps.oldestOperationAge(), d.readOps.oldestOperationAge())
+	cause := ErrStalled
+	duration := d.readOps.oldestOperationAge()
+	if duration < stallLimit {
+		cause = ErrWritesStalled
+		duration = d.journalOps.oldestOperationAge()
+	}
 	if duration < stallLimit {
 		return nil
 	}
-	return NotApplied(fmt.Errorf("%w: an operation has been running for %v", ErrStalled, duration.Round(100*time.Millisecond)))
+	return NotApplied(fmt.Errorf("%w: an operation has been running for %v", cause, duration.Round(100*time.Millisecond)))
 }
 
 // IsIdle reports whether no write is in progress, and none is left to sync.
