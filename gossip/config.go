@@ -71,6 +71,9 @@ type Config struct {
 	// must take no lock. It may be nil.
 	UnreachableFor func(ring.NodeID) time.Duration
 
+	// LosesLargePackets is the source of Node.LosesLargePackets. It must take no lock. It may be nil.
+	LosesLargePackets func(ring.NodeID) bool
+
 	// AutoJoin makes a node ask to become a member of the ring that it finds through Join, unless
 	// it has been in a ring before.
 	AutoJoin bool
@@ -273,6 +276,9 @@ func (c *Config) setDefaults() {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+	if c.LosesLargePackets == nil {
+		c.LosesLargePackets = func(ring.NodeID) bool { return false }
+	}
 	if c.UnreachableFor == nil {
 		c.UnreachableFor = func(ring.NodeID) time.Duration { return 0 }
 	}

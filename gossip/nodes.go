@@ -14,7 +14,7 @@ import (
 // quorum. Only a Dead one is ever removed or replaced automatically.
 const (
 	Alive       = "alive"
-	Unreachable = "unreachable" // gossip reports it as running, but this node cannot connect to its peer port
+	Unreachable = "unreachable" // gossip reports it as running, but this node cannot connect to its peer port, or loses large packets
 	Dead        = "dead"        // see Membership.Alive
 )
 
@@ -54,8 +54,12 @@ type Node struct {
 	// membership if it has not seen the node. It is 0 if the node is not dead.
 	DeadFor time.Duration
 
-	// UnreachableFor is how long the node has been Unreachable, or 0 if it is not.
+	// UnreachableFor is how long the node has been Unreachable because connections to it fail, or 0.
 	UnreachableFor time.Duration
+
+	// LosesLargePackets means that the node is Unreachable because the link to it carries only small
+	// packets, as with a wrong MTU. Small requests may still succeed. With TLS, new connections fail too.
+	LosesLargePackets bool
 }
 
 // entry is what gossip or the disk says about another node.
@@ -309,10 +313,16 @@ func (t *nodeTable) withHealth(v *view, n *nodeState) Node {
 
 	out.Health = Alive
 	out.UnreachableFor = t.unreachableFor(n.ID, &n.entry)
-	if out.UnreachableFor > 0 {
+	out.LosesLargePackets = t.config.LosesLargePackets(n.ID)
+	if out.UnreachableFor > 0 || out.LosesLargePackets {
 		out.Health = Unreachable
 	}
 	return out
+}
+
+// CannotConnect reports whether connections to a node have failed for so long that it is down. It never blocks.
+func (m *Membership) CannotConnect(id ring.NodeID) bool {
+	return m.config.UnreachableFor(id) > probeGrace
 }
 
 // unreachableFor returns Node.UnreachableFor of a node that is not dead. Dials must fail for as long as

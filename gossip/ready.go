@@ -69,7 +69,7 @@ func (t *nodeTable) isIsolated(l *ring.Layout) bool {
 			return true
 		}
 		e := t.entries[id]
-		if e == nil {
+		if e == nil || t.config.LosesLargePackets(id) {
 			return false
 		}
 		if e.up {
@@ -85,16 +85,23 @@ func (t *nodeTable) isIsolated(l *ring.Layout) bool {
 // describeUnreachable returns a suffix for messages that names the known nodes that do not respond,
 // with the addresses that they advertise. It returns "" if there are none.
 func (m *Membership) describeUnreachable() string {
-	var ids []ring.NodeID
+	var lossy, silent []ring.NodeID
 	for _, n := range m.Nodes() {
-		if n.Health != Alive && !n.Draining {
-			ids = append(ids, n.ID)
+		switch {
+		case n.LosesLargePackets:
+			lossy = append(lossy, n.ID)
+		case n.Health != Alive && !n.Draining:
+			silent = append(silent, n.ID)
 		}
 	}
-	if len(ids) == 0 {
-		return ""
+	text := ""
+	if len(lossy) > 0 {
+		text = "; large packets to or from " + m.table.namesOf(lossy) + " are lost: check the MTU of the network interfaces and tunnels between the nodes"
 	}
-	return "; no response from " + m.table.addressesOf(ids) + unreachableAdvice
+	if len(silent) > 0 {
+		text += "; no response from " + m.table.addressesOf(silent) + unreachableAdvice
+	}
+	return text
 }
 
 // unreachableAdvice says what to do about nodes that do not respond.

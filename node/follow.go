@@ -135,10 +135,16 @@ func (in *instance) connectToNewPeers(connected map[ring.NodeID]bool) {
 			}
 		}
 		if alive {
-			in.client.Redial(other.ID) // so that its health is known without requests
+			in.client.Monitor(other.ID) // so that its health is known without requests
 		}
 		connected[other.ID] = alive
 	}
+}
+
+// cannotConnect reports whether a node is listed as down because dials fail. Requests to one that has just
+// returned wait for its connection instead.
+func (in *instance) cannotConnect(id ring.NodeID) bool {
+	return in.members.CannotConnect(id) && !in.client.IsReconnecting(id)
 }
 
 // onPeerConnected is called when another node has connected.

@@ -184,6 +184,8 @@ func (in *instance) buildMembership(identity *secret.Identity) error {
 		Security:   in.config.securitySummary(),
 
 		UnreachableFor: in.client.UnreachableFor,
+
+		LosesLargePackets: in.client.LosesLargePackets,
 		NotJoinedReason: func() string {
 			if in.topology == nil {
 				return ""
@@ -236,6 +238,10 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		PromisesFrom: func() uint64 { return in.topology.PromisesFrom() },
 		Samples:      &in.samples,
 		AwaitStartup: in.members.AwaitEpochCheck,
+
+		CannotConnect:     in.cannotConnect,
+		LosesLargePackets: in.client.LosesLargePackets,
+
 		Replicated: func(to ring.NodeID, sentAt time.Time, err error) {
 			in.repairer.LagMonitor().RecordWrite(to, sentAt, err)
 		},

@@ -197,6 +197,7 @@ func (c *Client) Connect(to ring.NodeID) error {
 	l := c.getOrCreateLink(to)
 	l.mu.Lock()
 	l.ordinaryBackoff = dialBackoff{}
+	l.expectedUp.Store(true)
 	l.mu.Unlock()
 	_, err := l.getOrDial(c.now(), OpPing)
 	if err == nil && !c.sweepingFast.Load() {
@@ -205,10 +206,18 @@ func (c *Client) Connect(to ring.NodeID) error {
 	return err
 }
 
-// Redial starts dialing a node that has no connection, unless the backoff forbids it. Regular calls
-// keep UnreachableFor current while there are no requests.
-func (c *Client) Redial(to ring.NodeID) {
+// IsReconnecting reports whether dials to a node were failing, but none has since the last call of
+// Connect. UnreachableFor may then be out of date. It never blocks.
+func (c *Client) IsReconnecting(to ring.NodeID) bool {
+	l := (*c.links.Load())[to]
+	return l != nil && l.expectedUp.Load() && l.failedDials.Load() > 0
+}
+
+// Monitor starts the dials and probes of a node that are due. A call every second keeps UnreachableFor
+// and LosesLargePackets current, even while there are no requests.
+func (c *Client) Monitor(to ring.NodeID) {
 	l := c.getOrCreateLink(to)
+	l.startMTUCheck()
 	if l.conn.Load() != nil {
 		return
 	}

@@ -67,7 +67,7 @@ const (
 	callTimeout      = 5 * time.Second  // of calls without a deadline
 	pingAfter        = time.Second      // time without traffic, with calls pending, before a ping is sent
 	pingTimeout      = 2 * time.Second  // time without traffic after a ping before the connection is closed
-	idlePingInterval = 5 * time.Second  // between pings on an idle connection
+	idlePingInterval = 2 * time.Second  // between pings on an idle connection
 	idleTimeout      = 20 * time.Second // time without traffic, not even a ping, before a server closes the connection
 
 	// replaceGracePeriod is how long calls may continue on a connection that is no longer
@@ -101,7 +101,7 @@ type Config struct {
 	Rand        *rand.Rand                                               // for backoff jitter and session ids; nil seeds one at random
 	DialTimeout time.Duration                                            // to connect, including the hello; default 1 s
 	BackoffMin  time.Duration                                            // first delay after a failed dial, before jitter; default 50 ms
-	BackoffMax  time.Duration                                            // longest such delay; default 2 s
+	BackoffMax  time.Duration                                            // longest such delay; default 500 ms
 	MaxPending  int                                                      // calls in flight on one connection; default 65536
 
 	// Settings of the server.
@@ -152,7 +152,7 @@ func (c *Config) validate() error {
 	}
 	setDefault(&c.DialTimeout, time.Second)
 	setDefault(&c.BackoffMin, 50*time.Millisecond)
-	setDefault(&c.BackoffMax, 2*time.Second)
+	setDefault(&c.BackoffMax, 500*time.Millisecond)
 	setDefault(&c.SendBuffer, 32<<20)
 	setDefault(&c.MaxPending, 1<<16)
 	setDefault(&c.HelloTimeout, 5*time.Second)

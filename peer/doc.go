@@ -59,6 +59,7 @@
 //   - link.go: the client's state for one peer: dialing, backoff, replacing connections
 //   - client_conn.go, call.go: one client connection, and its pending calls
 //   - sweep.go: the client's timer, for deadlines, pings and address changes
+//   - mtu_probe.go: detecting links that lose large packets, on connections without a hello
 //   - server.go, server_conn.go: accepting connections, and reading requests
 //   - job.go, pool.go: running requests on workers
 //   - multipart.go, assembly.go: sending and receiving multipart requests

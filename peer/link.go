@@ -36,6 +36,9 @@ type link struct {
 	// The dials of the ordinary connection that have failed since the last one succeeded. mu guards writes.
 	failedDials  atomic.Int64
 	failingSince atomic.Int64 // when the first of them ended, on the client's clock
+	expectedUp   atomic.Bool  // Client.Connect was called after the last of them
+
+	mtu mtuCheck
 
 	// Counters for PeerStats.
 	bytesIn      atomic.Uint64
@@ -357,7 +360,8 @@ func (l *link) onClosed(c *clientConn, began int64, connected bool) {
 		l.dialingReplacement = false
 	}
 	wasCurrent := l.conn.CompareAndSwap(c, nil)
-	if wasCurrent && !connected {
+	// An unanswered ping has waited longer than a dial does, and counts as one.
+	if wasCurrent && (!connected || errors.Is(c.closeReason(), errPingTimeout)) {
 		l.recordFailedDial()
 	}
 	if l.old.CompareAndSwap(c, nil) {
@@ -395,6 +399,7 @@ func (l *link) recordFailedDial() {
 		l.failingSince.Store(l.client.now())
 	}
 	l.failedDials.Add(1)
+	l.expectedUp.Store(false)
 }
 
 // ignoreClosed drops the error of closing something that is already closed.

@@ -44,7 +44,7 @@ func TestLongPollsAreBoundedAndTakeNoWorker(t *testing.T) {
 
 		synctest.Wait() // the response can arrive before the writer has counted the request's bytes
 		before := client.Stats()[0]
-		time.Sleep(3 * pingAfter)
+		time.Sleep((pingAfter + idlePingInterval) / 2)
 		after := client.Stats()[0]
 		assert.Equal(t, before.BytesOut, after.BytesOut, "long polls count as stalled calls")
 		assert.Zero(t, after.InFlight, "long polls count as stalled calls")

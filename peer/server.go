@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/preauth"
 	"github.com/rondodb/rondo/internal/rawtcp"
+	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -215,6 +216,7 @@ func (s *Server) serveConn(nc net.Conn) {
 func (s *Server) logClosed(err error, from string) {
 	text, refused := reasonOf(err)
 	switch {
+	case errors.Is(err, errProbe): // its sender reports the result
 	case refused:
 		s.mu.Lock()
 		s.logOnce("peer connection refused", "reason", text)
@@ -246,19 +248,24 @@ func (s *Server) handshake(rawConn net.Conn) (*serverConn, error) {
 		return nil, fmt.Errorf("set up connection: %w", err)
 	}
 	deadline := time.Now().Add(s.config.HelloTimeout)
-	nc := rawtcp.Wrap(rawConn)
+	ctx, cancel := context.WithDeadline(s.ctx, deadline)
+	defer cancel()
+	if err := rawConn.SetDeadline(deadline); err != nil {
+		return nil, fmt.Errorf("set up connection: %w", err)
+	}
+	first, nc, err := secret.PeekFirstByte(ctx, rawtcp.Wrap(rawConn))
+	if err != nil {
+		return nil, fmt.Errorf("read hello: %w", err)
+	}
+	if first == probeMarker {
+		return nil, echoProbe(nc)
+	}
 	authenticatedID := ""
 	if s.config.Identity != nil {
-		ctx, cancel := context.WithDeadline(s.ctx, deadline)
-		defer cancel()
-		var err error
 		nc, authenticatedID, err = s.config.Identity.Accept(ctx, nc)
 		if err != nil {
 			return nil, err
 		}
-	}
-	if err := nc.SetDeadline(deadline); err != nil {
-		return nil, fmt.Errorf("set up connection: %w", err)
 	}
 
 	theirs, err := readHello(nc)

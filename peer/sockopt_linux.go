@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"errors"
 	"net"
 	"syscall"
 	"time"
@@ -34,4 +35,22 @@ func setUserTimeout(tc *net.TCPConn) error {
 		return err
 	}
 	return setErr
+}
+
+// segmentSize returns how many bytes fill a packet of a connection.
+func segmentSize(nc net.Conn) (int, error) {
+	tc, ok := nc.(*net.TCPConn)
+	if !ok {
+		return maxProbeSize, nil
+	}
+	raw, err := tc.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	var size int
+	var getErr error
+	err = raw.Control(func(fd uintptr) {
+		size, getErr = syscall.GetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG)
+	})
+	return size, errors.Join(err, getErr)
 }

@@ -210,10 +210,10 @@ func TestIdleConnection(t *testing.T) {
 		pings := s.FramesIn - before
 		assert.True(t, s.Connected, "after ten idle minutes")
 		assert.Equal(t, uint64(1), s.Connects, "after ten idle minutes")
-		assert.GreaterOrEqual(t, pings, uint64(90), "after ten idle minutes")
-		assert.LessOrEqual(t, pings, uint64(125), "after ten idle minutes")
+		assert.GreaterOrEqual(t, pings, uint64(190), "after ten idle minutes")
+		assert.LessOrEqual(t, pings, uint64(305), "after ten idle minutes")
 		cut.Store(true)
-		time.Sleep(9 * time.Second)
+		time.Sleep(6 * time.Second)
 		if client.Stats()[0].Connected {
 			t.Error("an idle connection to a vanished peer is kept")
 		}
@@ -299,6 +299,7 @@ func TestBackoff(t *testing.T) {
 		up := newPipes()
 		client := openClient(t, "b", func(c *Config) {
 			c.Rand = rand.New(rand.NewPCG(1, 2))
+			c.BackoffMax = 2 * time.Second
 			c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 				dials = append(dials, time.Since(began))
 				if time.Since(began) < time.Minute {

@@ -41,6 +41,14 @@ type Config struct {
 	// be nil.
 	OutOfService func() bool
 
+	// CannotConnect reports whether a node is down although gossip may consider it alive. No request is
+	// started that needs it for a quorum. It must not block, and may be nil.
+	CannotConnect func(ring.NodeID) bool
+
+	// LosesLargePackets reports whether only small messages reach a node. It still counts in quorums, but
+	// is the last choice for every task. It must not block, and may be nil.
+	LosesLargePackets func(ring.NodeID) bool
+
 	// Name and Region describe this node while it is not a member of the ring. Name appears in
 	// receipts, and defaults to the node's ID.
 	Name   string
@@ -119,6 +127,12 @@ func (c *Config) validate() error {
 	}
 	if c.Freshness == nil {
 		c.Freshness = func(ring.ReplicaGroup) message.Freshness { return message.CaughtUp }
+	}
+	if c.CannotConnect == nil {
+		c.CannotConnect = func(ring.NodeID) bool { return false }
+	}
+	if c.LosesLargePackets == nil {
+		c.LosesLargePackets = func(ring.NodeID) bool { return false }
 	}
 	if c.ResolveLock == nil {
 		c.ResolveLock = func(ring.Key, register.TxnID, bool) {}

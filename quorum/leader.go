@@ -192,7 +192,7 @@ func (c *Coordinator) leaderIndex(t *target) int {
 	now := time.Now()
 	isHealthy := func(id ring.NodeID) bool {
 		counts := t.countedOwners().Has(slices.Index(t.replicas, id))
-		return counts && c.isLeaderCandidate(t, id, now, replica.ForWrite) && !c.suspects.has(id, now)
+		return counts && c.isLeaderCandidate(t, id, now, replica.ForWrite) && !c.isSuspect(t, id, now)
 	}
 	known := slices.Index(t.owners(), c.knownLeader(t).Leader)
 	switch {
@@ -202,6 +202,18 @@ func (c *Coordinator) leaderIndex(t *target) int {
 		return known
 	}
 	return -1
+}
+
+// isSuspect reports whether an owner should lead only if no other can.
+func (c *Coordinator) isSuspect(t *target, id ring.NodeID, now time.Time) bool {
+	if c.suspects.has(id, now) {
+		return true
+	}
+	// If no link works, the fault is probably this node's, and it must not depose a leader that serves others.
+	hasWorkingLink := func(other ring.NodeID) bool {
+		return other != c.self && !c.config.LosesLargePackets(other) && c.checkReachable(other, now) == nil
+	}
+	return c.config.LosesLargePackets(id) && slices.ContainsFunc(t.owners(), hasWorkingLink)
 }
 
 // isLeaderCandidate reports whether an owner is able to lead a write, as far as this node knows.
@@ -234,7 +246,7 @@ func (c *Coordinator) chooseSuccessor(t *target, use replica.Use, failed tally.S
 		}
 		rank := otherOwner
 		switch {
-		case c.suspects.has(id, now):
+		case c.isSuspect(t, id, now):
 			rank = suspect
 		case id == c.knownLeader(t).Leader:
 			rank = currentLeader

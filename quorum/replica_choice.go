@@ -21,7 +21,7 @@ func (c *Coordinator) checkReachable(id ring.NodeID, now time.Time) error {
 		return c.store.Healthy()
 	case !c.config.Membership.Alive(id):
 		return errNotAlive
-	case !c.health.Of(id).AllowsRequest(now):
+	case c.config.CannotConnect(id) || !c.health.Of(id).AllowsRequest(now):
 		return health.ErrCircuitOpen
 	}
 	return nil
@@ -176,7 +176,8 @@ const (
 	// after those that count in both.
 	singleQuorumPenalty = 1e15
 
-	unusablePenalty = 1e18
+	lossyLinkPenalty = 1e16 // see Config.LosesLargePackets
+	unusablePenalty  = 1e18
 )
 
 // estimateCost returns the expected latency of a request to another node, in nanoseconds, and
@@ -195,7 +196,10 @@ func (c *Coordinator) estimateCost(layout *ring.Layout, me ring.Member, id ring.
 			cost = 2*cost + float64(time.Millisecond)
 		}
 	}
-	return cost, usable && c.config.Membership.Alive(id)
+	if c.config.LosesLargePackets(id) {
+		cost += lossyLinkPenalty
+	}
+	return cost, usable && c.config.Membership.Alive(id) && !c.config.CannotConnect(id)
 }
 
 // rankReplicas orders the replicas of a target by their expected latency for an op, like Cassandra's

@@ -77,7 +77,7 @@ func (f *fanOut) planRegion(deliveries []*delivery, region tally.Set, messageSiz
 			continue
 		}
 		reachable |= 1 << i
-		if !f.c.failedDistributors.has(t.replicas[i], f.sentAt) {
+		if !f.c.failedDistributors.has(t.replicas[i], f.sentAt) && !f.c.config.LosesLargePackets(t.replicas[i]) {
 			trusted |= 1 << i
 		}
 	}

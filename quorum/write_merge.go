@@ -178,7 +178,8 @@ func (c *Coordinator) allOwnersResponsive(t *target) bool {
 	now := time.Now()
 	for _, id := range t.owners() {
 		cost, _ := c.health.Of(id).Cost(now, "read")
-		if c.checkUsable(t, id, now, replica.ForRead) != nil || time.Duration(cost) > everyOwnerTimeout/2 {
+		isSlow := time.Duration(cost) > everyOwnerTimeout/2 || c.config.LosesLargePackets(id)
+		if isSlow || c.checkUsable(t, id, now, replica.ForRead) != nil {
 			return false
 		}
 	}

@@ -1,0 +1,137 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/rondodb/rondo/ring"
+)
+
+// A link with a wrong MTU carries hellos and pings, but hangs a connection at its first full-sized
+// packet. A probe detects that by having the server echo one byte, and then a full packet. It has a
+// connection of its own, so that it neither hangs requests nor waits behind them. It uses no TLS, whose
+// handshake needs full packets, and carries only zeros.
+
+const (
+	probeMarker  = 0xec    // the first byte of a probe; neither a hello nor a TLS record starts with it
+	maxProbeSize = 9 << 10 // bytes that fill a jumbo frame
+
+	probesPerCheck = 3           // all of them must be lost, which congestion or a pause does not explain
+	probeTimeout   = time.Second // for the echo of the full packet, in addition to four round trips
+
+	// The interval between checks of a working link grows with the cluster, which bounds a node's traffic.
+	minCheckInterval     = 2 * time.Second
+	checkIntervalPerPeer = 100 * time.Millisecond
+)
+
+var errLargePacketLost = errors.New("a small packet was echoed, but a large one was not")
+
+// mtuCheck is the state of the probes of one link.
+type mtuCheck struct {
+	running atomic.Bool
+	dueAt   atomic.Int64 // on the client's clock
+	failed  atomic.Bool  // see Client.LosesLargePackets
+}
+
+// LosesLargePackets reports whether small packets reach a node and return, but large ones do not. Requests
+// are sent regardless, because small ones may succeed. It needs regular calls of Monitor, and never blocks.
+func (c *Client) LosesLargePackets(to ring.NodeID) bool {
+	l := (*c.links.Load())[to]
+	return l != nil && l.mtu.failed.Load()
+}
+
+// startMTUCheck checks the link in the background, if that is due.
+func (l *link) startMTUCheck() {
+	c := l.client
+	addr, known := c.config.Addr(l.id)
+	if !known || c.now() < l.mtu.dueAt.Load() {
+		return
+	}
+	l.mu.Lock() // Close relies on it to exclude new goroutines
+	defer l.mu.Unlock()
+	if c.closed.Load() || l.mtu.running.Swap(true) {
+		return
+	}
+	interval := max(minCheckInterval, time.Duration(len(*c.links.Load()))*checkIntervalPerPeer)
+	l.mtu.dueAt.Store(c.now() + int64(c.jitter(interval)))
+	c.running.Go(func() {
+		defer l.mtu.running.Store(false)
+		l.checkMTU(addr)
+	})
+}
+
+// checkMTU sends probes until one succeeds. A mix of lost packets and other failures changes nothing.
+func (l *link) checkMTU(addr string) {
+	lost := 0
+	for range probesPerCheck {
+		err := l.client.probe(addr)
+		if err == nil {
+			l.mtu.failed.Store(false)
+			return
+		}
+		if errors.Is(err, errLargePacketLost) {
+			lost++
+		}
+	}
+	switch lost {
+	case 0: // small packets fail too, which UnreachableFor reports
+		l.mtu.failed.Store(false)
+	case probesPerCheck:
+		l.mtu.failed.Store(true)
+	}
+}
+
+// probe sends one probe. Only errLargePacketLost says anything about the MTU.
+func (c *Client) probe(addr string) error {
+	ctx, cancel := context.WithTimeout(c.ctx, c.config.DialTimeout)
+	defer cancel()
+	nc, err := c.config.Dial(ctx, addr)
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	stop := context.AfterFunc(c.ctx, func() { nc.Close() })
+	defer stop()
+
+	start := time.Now()
+	if err := awaitEcho(nc, []byte{probeMarker}, probeTimeout); err != nil {
+		return err
+	}
+	roundTrip := time.Since(start)
+	size, err := segmentSize(nc)
+	if err != nil {
+		return err
+	}
+	err = awaitEcho(nc, make([]byte, min(size, maxProbeSize)), probeTimeout+4*roundTrip)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return errLargePacketLost
+	}
+	return err
+}
+
+// awaitEcho sends a packet, and waits until it has come back.
+func awaitEcho(nc net.Conn, packet []byte, timeout time.Duration) error {
+	if err := nc.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return err
+	}
+	if _, err := nc.Write(packet); err != nil {
+		return err
+	}
+	_, err := io.ReadFull(nc, packet)
+	return err
+}
+
+// errProbe ends a connection that has carried a probe instead of a hello.
+var errProbe = errors.New("MTU probe")
+
+// echoProbe is the server's side of a probe. The error always wraps errProbe. The sender is not
+// authenticated, so the connection stays subject to HelloTimeout and MaxUnidentified.
+func echoProbe(nc net.Conn) error {
+	_, err := io.Copy(nc, io.LimitReader(nc, 1+maxProbeSize))
+	return errors.Join(errProbe, err)
+}
