@@ -125,7 +125,7 @@ type Member struct {
 // The values of Member.Health.
 const (
 	MemberAlive       = "alive"
-	MemberUnreachable = "unreachable" // running according to gossip, but the responding node cannot connect to it
+	MemberUnreachable = "unreachable" // running according to gossip, but the responding node cannot connect to it, or loses large packets
 	MemberDead        = "dead"        // failed or stopped according to gossip
 )
 

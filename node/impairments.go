@@ -186,6 +186,9 @@ func (in *instance) observedImpairments() (observed []api.Impairment) {
 		case n.DiskFailed:
 			impairment.Cause = api.CauseDiskFailed
 			impairment.Message = "it went offline after a disk error, and returns once it can open its store; see its log" + diskAdvice
+		case n.LosesLargePackets:
+			impairment.Cause = api.CausePacketLoss
+			impairment.Message = "only small packets get through; check the MTU of the network interfaces and tunnels between the nodes"
 		}
 		observed = append(observed, impairment)
 	}

@@ -59,7 +59,7 @@ func (in *instance) healthReport() health.Report {
 		if in.members.UDPBlocked(n.ID) {
 			report.UDPBlocked = append(report.UDPBlocked, string(n.ID))
 		}
-		if n.UnreachableFor >= peerPortBlockedAfter {
+		if n.UnreachableFor >= peerPortBlockedAfter && !n.LosesLargePackets {
 			report.PeerPortBlocked = append(report.PeerPortBlocked, string(n.ID))
 		}
 	}
