@@ -133,7 +133,7 @@ func (s *Server) isSessionCurrent(session *authSession) bool {
 		return s.config.IsAdminPassword(session.adminPassword)
 	}
 	layout := s.config.Node.Layout()
-	return layout != nil && s.userList(layout) == session.users && !hasExpired(session.expires)
+	return layout != nil && s.userList(layout) == session.users && !s.hasExpired(session.expires)
 }
 
 // newSession verifies the credentials in an Authorization header.
@@ -164,7 +164,7 @@ func (x *serverCall) newSession(header string) (*authSession, error) {
 		}
 		return nil, x.UnauthenticatedError("incorrect user name or password%s", s.proxyCredentialsAdvice())
 	}
-	if hasExpired(expires) {
+	if x.server.hasExpired(expires) {
 		x.claimedUser = user.Name
 		return nil, x.UnauthenticatedError("the password of user %s expired at %s", user.Name, expires.Format(time.RFC3339))
 	}
@@ -217,6 +217,6 @@ func parseCredentials(header string) (name, password string, ok bool) {
 }
 
 // hasExpired reports whether an expiry time has passed. The zero time never does.
-func hasExpired(expires time.Time) bool {
-	return !expires.IsZero() && !time.Now().Before(expires)
+func (s *Server) hasExpired(expires time.Time) bool {
+	return !expires.IsZero() && !s.config.Now().Before(expires)
 }

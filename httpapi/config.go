@@ -73,6 +73,7 @@ type Config struct {
 	History ops.History      // nil records nothing
 	Metrics *metrics.Metrics // nil creates a new registry
 	Logger  *slog.Logger     // must not block (see package logqueue); nil discards the log
+	Now     func() time.Time // the cluster time; nil uses time.Now
 	Version string           // of the build
 	NodeID  string           // unique in the cluster; "" generates one
 
@@ -143,6 +144,9 @@ func (c *Config) validate() error {
 func (c *Config) setDefaults() {
 	if c.Metrics == nil {
 		c.Metrics = metrics.New(nil)
+	}
+	if c.Now == nil {
+		c.Now = time.Now
 	}
 	if c.Nodes == nil {
 		c.Nodes = func() []rpc.Node { return nil }

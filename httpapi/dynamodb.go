@@ -110,7 +110,7 @@ func (x *serverCall) authenticateWithBody(limit int64) error {
 // authenticateSigned verifies a Signature Version 4. An unknown access key is rejected before the body
 // is read.
 func (x *serverCall) authenticateSigned(limit int64) error {
-	signature, err := sigv4.Parse(x.Request, x.Start)
+	signature, err := sigv4.Parse(x.Request, x.Now())
 	if err != nil {
 		return signatureError(err)
 	}
@@ -190,7 +190,7 @@ func (x *serverCall) newSignedSession(signature *sigv4.Signature) (*authSession,
 	if user == nil {
 		return nil, problem.Reject(problem.Unauthenticated, "the access key is not that of a Rondo user's current password: use the access_key that POST /v1/users/NAME or PUT /v1/users/NAME/password returned with the password (rondo user access-key)")
 	}
-	if hasExpired(expires) {
+	if x.server.hasExpired(expires) {
 		x.claimedUser = user.Name
 		return nil, problem.Reject(problem.Unauthenticated, "the password of user %s expired at %s", user.Name, expires.Format(time.RFC3339))
 	}

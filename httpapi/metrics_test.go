@@ -28,7 +28,6 @@ func TestMetrics(t *testing.T) {
 	m.Event(quorum.EventHint, 2)
 	m.Event(quorum.EventFallbackWrite, 1)
 	m.Event("not known", 2)
-	m.ClockSkew("11111111111111111111111111111111", 3*time.Second)
 	fetch(t, "PUT", url+"/v1/kv/b/k", "1")
 	fetch(t, "GET", url+"/v1/kv/b/other", "")
 	_, body := fetch(t, "GET", url+"/metrics", "")
@@ -43,7 +42,7 @@ func TestMetrics(t *testing.T) {
 		`rondo_quorum_operations_total{op="read",outcome="met"} 1`,
 		`rondo_quorum_operations_total{op="write",outcome="quorum_timeout"} 1`,
 		"rondo_conflicts_total 1", "rondo_conflict_siblings_sum 4", "rondo_read_repairs_total 2",
-		"rondo_clock_skew_seconds{", "rondo_hints_stored_total 2", "rondo_fallback_writes_total 1",
+		"rondo_hints_stored_total 2", "rondo_fallback_writes_total 1",
 		`rondo_build_info{version="test"} 1`, "go_goroutines", "process_cpu_seconds_total",
 		"rondo_http_in_flight 0", "rondo_ring_version 7",
 		`rondo_peer_dials_total{class="read",peer="n1"} 3`,

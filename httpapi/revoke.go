@@ -62,7 +62,7 @@ func (s *Server) isRevoked(session *authSession) bool {
 	}
 	users := s.userList(layout)
 	if users == session.recheckedUsers {
-		return hasExpired(session.recheckedExpires)
+		return s.hasExpired(session.recheckedExpires)
 	}
 
 	user, expires := users.Authenticate(session.user.Name, session.password)
@@ -76,7 +76,7 @@ func (s *Server) isRevoked(session *authSession) bool {
 	}
 	session.recheckedUsers = users
 	session.recheckedExpires = expires
-	return hasExpired(expires)
+	return s.hasExpired(expires)
 }
 
 // DisableRevocation implements call.Hooks.

@@ -146,6 +146,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Memory:   config.Memory,
 		Requests: budget.NewDividedLimit("requests", config.MaxRequests),
 		Stopping: stopping,
+		Now:      config.Now,
 		Proxies:  config.TrustedProxies,
 	}
 	s.kv = kv.New(kv.Config{
@@ -170,6 +171,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Node:         config.Node,
 		Observer:     config.Metrics,
 		Logger:       config.Logger,
+		Now:          config.Now,
 		ClientName:   config.NodeID,
 		MaxValue:     config.MaxValue,
 

@@ -95,7 +95,7 @@ func (in *instance) buildJobs() error {
 		RPC:       in.rpc,
 		Nodes:     in.nodesToQuery,
 		Logger:    in.log,
-		Now:       in.config.machine.now,
+		Now:       in.clock.Now,
 		Client:    func() *client.Client { return in.api.LocalClient() },
 		Pace:      jobPacer(in.throttle(), in.pauses.IsPaused),
 		OnEnded:   in.history.RecordJob,

@@ -72,7 +72,7 @@ func TestFirstAttemptsAreNotRefused(t *testing.T) {
 func TestLocksWorkOnceTheClocksAreRightAgain(t *testing.T) {
 	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
-		a.do("puts n1 session 50 one ttl=30m", "clock n1 +24h", "clock n2 +24h", "clock n3 +24h", "wait 10s", "heal")
+		a.do("puts n1 session 50 one ttl=30m", "clock n1 +24h", "clock n2 +24h", "clock n3 +24h", "wait 10s", "heal", "wait 2s")
 		var results histogram
 		for i := range 20 {
 			results.add(a.call("n1", "PUT", fmt.Sprint("kv/b/", i), "1", "If-None-Match", "*", "Idempotency-Key", uuidAt(time.Now())).summary())

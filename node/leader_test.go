@@ -78,7 +78,7 @@ func TestSlowNodeDoesNotDeposeTheLeader(t *testing.T) {
 // The leader's clock decides when a value expires, for listings as for reads.
 func TestListingShowsLeasesThatAreHeld(t *testing.T) {
 	race.SkipSlow(t)
-	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+	withOwnClocks(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		path := "kv/b/" + a.keyOf("b", "n1")
 		a.do("clock n1 -12s")
 		a.ok("n2", "PUT", path+"?ttl=10s", `"alive"`)

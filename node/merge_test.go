@@ -111,7 +111,7 @@ func TestRestartedNodeDoesNotDecideAboutExpiry(t *testing.T) {
 }
 
 func TestOneWrongClockDoesNotDecideAboutExpiry(t *testing.T) {
-	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+	withOwnClocks(t, mergeSettings, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/quota?ttl=30m", `{"plan":"gold","used":{"$add":900}}`)
 		a.do("clock n3 +1h")
 		a.ok("n3", "PATCH", "kv/b/quota", `{"used":{"$add":1}}`)
@@ -218,7 +218,7 @@ func TestRenewedDocumentKeepsConcurrentWrites(t *testing.T) {
 
 func TestCoordinatorWithASlowClockDoesNotReviveASession(t *testing.T) {
 	race.SkipSlow(t)
-	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+	withOwnClocks(t, mergeSettings, func(t *testing.T, a *apiTest) {
 		a.do("clock n3 -1m")
 		a.ok("n1", "PATCH", "kv/b/s?ttl=1s&w=all", `{"user":"ann"}`)
 		a.ok("n1", "PATCH", "kv/b/q?ttl=1s&w=all", `{"n":{"$add":9}}`)
@@ -234,7 +234,7 @@ func TestCoordinatorWithASlowClockDoesNotReviveASession(t *testing.T) {
 // Two concurrent quorum writes, with no network partition. The later expiry must win.
 func TestFastClockDoesNotDropAConcurrentWrite(t *testing.T) {
 	race.SkipSlow(t)
-	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+	withOwnClocks(t, mergeSettings, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/k?w=all&ttl=10s", `{"card":"4111"}`)
 		a.do("clock n3 +8s")
 		a.s.delayPeers("n3", 20*time.Millisecond)

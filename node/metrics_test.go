@@ -56,7 +56,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	// These have no samples in a small, healthy cluster.
 	quiet := map[string]bool{
-		"rondo_clock_skew_seconds": true, "rondo_leveldb_level_bytes": true,
+		"rondo_leveldb_level_bytes":  true,
 		"rondo_leveldb_level_tables": true, "rondo_http_certificate_expiry_seconds": true,
 		"rondo_auto_removal_seconds": true, "rondo_lagging_peer_seconds": true,
 		"rondo_log_dropped_lines_total": true, "rondo_log_write_errors_total": true, // only under "rondo serve"

@@ -44,9 +44,6 @@ func (r *modelRun) checkRestoresUnderTraffic() {
 	time.Sleep(15 * time.Second) // until the saved values with a short TTL have expired
 
 	for _, bucket := range r.buckets {
-		if r.fault == clockIsFarOff && bucket.isLinearizable() {
-			continue // a restored revision from the future makes its key refuse idempotency keys
-		}
 		r.restoreUnderTraffic(bucket, saved, func(engine bulk.Engine) error {
 			options := bulk.RestoreOptions{RestoreRequest: api.RestoreRequest{Bucket: string(bucket.kind)}}
 			restore, err := engine.NewRestore(location, made.Backup, options)
@@ -109,9 +106,6 @@ func (r *modelRun) restoreUnderTraffic(bucket *modelBucket, saved map[modelName]
 	time.AfterFunc(time.Duration(r.random.IntN(3000))*time.Microsecond, allowWrite)
 	time.Sleep(time.Duration(r.random.IntN(3000)) * time.Microsecond)
 	r.sendWrite(bucket, keys[1], put, "")
-	if r.fault == clockIsFarOff { // beside a value that is an hour later, the restored one may remain
-		r.sendWrite(bucket, keys[1], remove, "")
-	}
 	if err := <-done; err != nil {
 		r.failf("restore: %v", err)
 	}

@@ -75,7 +75,7 @@ const (
 	replicaLags modelFault = iota
 	replicaRestarts
 	clockIsOff      // by seconds
-	clockIsFarOff   // by an hour; any value with a TTL would be within the tolerance, so none has one
+	clockIsFarOff   // by an hour, which must have no effect
 	leaderIsDeposed // in the middle of a write
 	memberIsRemoved // with writes that only it has; by an operator, or automatically
 	majorityIsLost  // after all replicas have all writes; the cluster is rebuilt
@@ -190,7 +190,7 @@ func (r *modelRun) run() {
 		case r.fault == majorityIsLost && i == modelRequests/2:
 			r.loseMajority()
 		}
-		if r.fault != clockIsFarOff && r.random.IntN(50) == 0 {
+		if r.random.IntN(50) == 0 {
 			time.Sleep(5 * time.Second) // values expire, and tombstones are collected
 		}
 		r.useTable(i)
@@ -513,7 +513,8 @@ func (r *modelRun) startFault() {
 	case clockIsOff:
 		r.skew = pick[time.Duration](r.random, -2, 2) * time.Second
 	case clockIsFarOff:
-		r.skew = pick[time.Duration](r.random, -1, 1) * time.Hour
+		r.do(fmt.Sprintf("clock %s %+dh", r.faulty.name, pick(r.random, -1, 1)))
+		return
 	}
 	r.s.delayPeers(r.faulty.name, 2*time.Millisecond)
 	r.do(fmt.Sprintf("clock %s %+ds", r.faulty.name, int(r.skew.Seconds())))
@@ -760,9 +761,7 @@ func (r *modelRun) randomWrite(bucket *modelBucket, key string) (w modelWrite, t
 	}
 	if w.method != http.MethodDelete {
 		w.value = randomValue(r.random, w.method)
-		if r.fault != clockIsFarOff {
-			w.ttl = pick(r.random, "", "", "", "", "0", "10s", "1h")
-		}
+		w.ttl = pick(r.random, "", "", "", "", "0", "10s", "1h")
 	}
 
 	// With different clocks, a write to an lww bucket may lose against one that it has not seen.

@@ -37,7 +37,7 @@ func (r *modelRun) checkTransactions() {
 		if r.fault == replicaRestarts && i%12 == 6 {
 			r.stopOrStart()
 		}
-		if r.fault != clockIsFarOff && i == modelTransactions/2 {
+		if i == modelTransactions/2 {
 			time.Sleep(10 * time.Second) // values expire
 		}
 		r.avoidAllExpiry()

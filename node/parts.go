@@ -11,6 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/clock"
 	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/cluster/purge"
 	"github.com/rondodb/rondo/cluster/topology"
@@ -69,6 +70,12 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	if err := in.buildMembership(identity); err != nil {
 		return fmt.Errorf("set up membership: %w", err)
 	}
+	in.clock.Attach(clock.Cluster{
+		Self:        in.store.NodeID(),
+		RPC:         in.rpc,
+		Layout:      in.members.Membership.Layout,
+		IsReachable: func(id ring.NodeID) bool { return in.client.UnreachableFor(id) == 0 },
+	})
 
 	layout := in.members.Membership.Layout()
 	if err := in.checkRegion(layout); err != nil {
@@ -230,7 +237,9 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		OutOfService: in.members.OutOfService,
 		Name:         in.config.Name,
 		Region:       in.config.Region,
-		Now:          in.config.machine.now,
+		Now:          in.clock.Now,
+		AwaitClock:   in.clock.Await,
+		ExtendTTL:    in.clock.ExtendTTL,
 		Replicating:  func(to ring.NodeID) func(error) { return in.repairer.LagMonitor().TrackWrite(to) },
 		MaxValue:     int(in.config.MaxValue),
 		Memory:       inFlight,
@@ -267,7 +276,8 @@ func (in *instance) buildTransactions() {
 		Buckets:        in.buckets,
 		Membership:     in.members,
 		MaxValue:       int(in.config.MaxValue),
-		Now:            in.config.machine.now,
+		Now:            in.clock.Now,
+		ExtendTTL:      in.clock.ExtendTTL,
 		Logger:         in.log,
 	}))
 }
@@ -308,7 +318,7 @@ func (in *instance) buildPurger() {
 		Membership:     in.members,
 		Throttle:       in.throttle(),
 		Logger:         in.log,
-		Now:            in.config.machine.now,
+		Clock:          in.clock,
 		OnRecovered:    in.history.RecordRecoveredWrites,
 		ReadOnlyReason: in.ReadOnlyReason,
 	})
@@ -323,7 +333,7 @@ func (in *instance) buildRepairer() {
 		NodeName:            in.nodeName,
 		Logger:              in.log,
 		Rand:                newRand(),
-		Now:                 in.config.machine.now,
+		Now:                 in.clock.Now,
 		Throttle:            in.throttle(),
 		AgreedReplicaCounts: in.agreedReplicaCounts,
 		AllAcked: func(version uint64) bool {
@@ -383,7 +393,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Membership:     in.members,
 		Observer:       nodeMetrics,
 		Logger:         in.log,
-		Now:            in.coordinator.MedianTime,
+		Clock:          in.clock,
 		ReadOnlyReason: in.ReadOnlyReason,
 	})
 	in.api, err = httpapi.New(httpapi.Config{
@@ -404,6 +414,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Version:              Version(),
 		NodeID:               fmt.Sprint(in.store.NodeID()),
 		Logger:               in.log,
+		Now:                  in.clock.Now,
 		Ring:                 in.topology,
 		Memory:               inFlight,
 		History:              in.history,

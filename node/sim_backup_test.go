@@ -259,10 +259,10 @@ func TestIncrementalBackupForgetsKeyCollectedDuringLastOne(t *testing.T) {
 func TestIncrementalBackupFindsKeyThatWrongClocksHid(t *testing.T) {
 	withBackups(t, "set collection=off; cluster 3", func(t *testing.T, b *backupTest) {
 		b.put("a/k?ttl=1h", "1")
-		b.do("clock n1 +2h", "clock n2 +2h", "clock n3 +2h")
+		b.do("clock n1 +2h", "clock n2 +2h", "clock n3 +2h", "wait 2s")
 		_, values := b.backUp()
 		require.Empty(t, values)
-		b.do("heal")
+		b.do("heal", "wait 2s")
 		_, values = b.backUp()
 		assert.Contains(t, values, "a/k")
 	})

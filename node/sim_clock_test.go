@@ -1,54 +1,104 @@
 package node
 
 import (
-	"math"
+	"slices"
+	"sync"
 	"time"
 
+	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/storage"
 )
 
-// wrongClock is an interval during which a machine's clock was off by between least and most.
+// wrongClock is an interval during which a node acted on a time that was off by between least and most.
 type wrongClock struct {
-	host        *simHost
-	from, to    time.Time // a zero to means until the end of the run
+	from, to    time.Time
 	least, most time.Duration
 }
 
-// adjustClock changes a machine's clock, and records the interval and size of the error.
-func (s *simulation) adjustClock(h *simHost, change func(c *simClock)) {
-	now := time.Now()
-	for i := range s.clocks {
-		if w := &s.clocks[i]; w.host == h && w.to.IsZero() {
-			was := h.clock.now().Sub(now)
-			w.to, w.least, w.most = now, min(w.least, was), max(w.most, was)
+// clockLog records when the cluster time was wrong. That takes a small error, or several faults.
+type clockLog struct {
+	uncompared bool // nodes act on their wall clocks, which tests the defenses behind the cluster time
+	hadFault   bool // a wall clock was set
+
+	mu     sync.Mutex
+	errors []wrongClock
+}
+
+// observe makes a component of a node report the times that it uses.
+func (l *clockLog) observe(h *simHost, part any) {
+	switch c := part.(type) {
+	case *storage.Config:
+		c.Now = l.wrap(h, c.Now)
+	case *antientropy.Config:
+		c.Now = l.wrap(h, c.Now)
+	case *quorum.Config:
+		c.Now = l.wrap(h, c.Now)
+		extend := c.ExtendTTL
+		c.ExtendTTL = func(ttl time.Duration) time.Duration {
+			extended := extend(ttl)
+			l.record(extended - ttl + max(0, time.Until(c.Now())))
+			return extended
 		}
-	}
-	change(&h.clock)
-	if is := h.clock.now().Sub(now); is != 0 || h.clock.since.Load() != 0 {
-		w := wrongClock{host: h, from: now, least: min(0, is), most: max(0, is)}
-		s.clocks = append(s.clocks, w)
 	}
 }
 
+func (l *clockLog) wrap(h *simHost, now func() time.Time) func() time.Time {
+	if l.uncompared {
+		now = h.clock.now
+	}
+	return func() time.Time {
+		t := now()
+		l.record(time.Until(t))
+		return t
+	}
+}
+
+func (l *clockLog) record(offset time.Duration) {
+	if offset == 0 {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	if len(l.errors) == 0 || now.Sub(l.errors[len(l.errors)-1].from) > time.Second {
+		l.errors = append(l.errors, wrongClock{from: now})
+	}
+	last := &l.errors[len(l.errors)-1]
+	last.to = now
+	last.least = min(last.least, offset)
+	last.most = max(last.most, offset)
+}
+
+func (s *simulation) adjustClock(h *simHost, change func(c *simClock)) {
+	s.clocks.hadFault = true
+	change(&h.clock)
+}
+
 func (s *simulation) fixClock(h *simHost) {
-	s.adjustClock(h, func(c *simClock) {
-		c.ahead.Store(0)
-		c.since.Store(0)
-	})
+	h.clock.ahead.Store(0)
+	h.clock.since.Store(0)
 }
 
 // widenExpiryWindows widens the expiry window of each version in a history to account for wrong
 // clocks. Any node's clock may have timestamped a version during its write, and any node's clock
 // may consider it expired.
 func (s *simulation) widenExpiryWindows(history []check.Op) {
+	s.clocks.mu.Lock()
+	clocks := slices.Clone(s.clocks.errors)
+	s.clocks.mu.Unlock()
 	for i := range history {
 		o := &history[i]
 		if o.Expires == 0 {
 			continue
 		}
+		if s.clocks.hadFault {
+			s.countEvent("values beside a wrong clock")
+		}
 		first, last := o.Expires-o.Skew, o.Expires+o.Skew // if all clocks are correct
 		soonest, latest := first, last                    // allowing for the clock that timestamped it
-		for _, w := range s.clocks {
+		for _, w := range clocks {
 			from, to := s.spanOf(w)
 			if to >= o.Invoke && (from <= o.Return || o.Outcome == check.Unknown) {
 				soonest = min(soonest, first+int64(w.least))
@@ -56,7 +106,7 @@ func (s *simulation) widenExpiryWindows(history []check.Op) {
 			}
 		}
 		gone, hidden := soonest, latest // allowing for the clocks that read it
-		for _, w := range s.clocks {
+		for _, w := range clocks {
 			from, to := s.spanOf(w)
 			if at := max(from, o.Invoke, soonest-int64(w.most)); at <= to {
 				gone = min(gone, at)
@@ -68,7 +118,6 @@ func (s *simulation) widenExpiryWindows(history []check.Op) {
 		if gone == first && hidden == last {
 			continue
 		}
-		s.countEvent("values beside a wrong clock")
 		o.Skew = (hidden-gone)/2 + 1
 		o.Expires = gone + o.Skew
 	}
@@ -76,9 +125,5 @@ func (s *simulation) widenExpiryWindows(history []check.Op) {
 
 // spanOf returns the interval of a clock error on the history's time axis.
 func (s *simulation) spanOf(w wrongClock) (from, to int64) {
-	from, to = int64(w.from.Sub(s.loaded)), math.MaxInt64
-	if !w.to.IsZero() {
-		to = int64(w.to.Sub(s.loaded))
-	}
-	return from, to
+	return int64(w.from.Sub(s.loaded)), int64(w.to.Sub(s.loaded))
 }

@@ -56,7 +56,7 @@ type simulation struct {
 	faults  []*linkFault                    // the active network faults
 	closed  atomic.Pointer[map[string]bool] // replica ports that are unreachable
 
-	clocks      []wrongClock
+	clocks      clockLog
 	load        *verify.Verifier
 	loaded      time.Time // when the load started
 	loading     sync.WaitGroup
@@ -484,6 +484,7 @@ func (s *simulation) open(h *simHost) error {
 			listen: func(_, addr string) (net.Listener, error) { return handle.Listen(addr) },
 			now:    h.clock.now,
 			adjust: func(part any) {
+				s.clocks.observe(h, part)
 				switch c := part.(type) {
 				case *storage.Config:
 					c.WriteBuffer = 64 << 10
@@ -842,13 +843,13 @@ func (s *simulation) finish() (*verify.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(s.clocks) > 0 {
+	if s.clocks.hadFault {
 		s.widenExpiryWindows(result.History)
 	}
 	if len(s.fenced) > 0 {
 		s.excuseLostContexts(result.History)
 	}
-	if len(s.clocks) > 0 || len(s.fenced) > 0 {
+	if s.clocks.hadFault || len(s.fenced) > 0 {
 		result.Report = check.History(result.History)
 	}
 	return result, nil

@@ -37,7 +37,7 @@ func withScriptCommands(t *testing.T, test func(t *testing.T, s *simulation, do 
 // the others would treat such versions as already collected.
 func TestClosedTimestampIsRelearnedAfterDiskLoss(t *testing.T) {
 	withScriptCommands(t, func(t *testing.T, s *simulation, do func(line, want string)) {
-		do("set collection=off", "")
+		do("set collection=off cluster-time=off", "")
 		do("cluster 3", "")
 		do("clock n3 -5s", "")
 		do("puts n1 old 40 one", "40 times ok")

@@ -81,6 +81,7 @@ func (s *simulation) set(args []string) error {
 		part := map[string]*bool{
 			"exchange": &s.repair.noExchange, "hints": &s.repair.noHints,
 			"collection": &s.repair.noCollection, "verification": &s.repair.noVerification,
+			"cluster-time": &s.clocks.uncompared,
 		}[name]
 		if part == nil || value != "on" && value != "off" {
 			return fmt.Errorf("set %s: unknown", arg)

@@ -71,6 +71,7 @@ import (
 //	double 30% [for 5s]               duplicate this share of all packets
 //	reset n1 n2                       reset the connections between the nodes
 //	clock n1 +1h [for 5s]             offset the node's wall clock
+//	set cluster-time=off              nodes started from now on act on their own wall clocks
 //	drift n1 +10% [for 5s]            make the node's wall clock run fast
 //	full n1 [for 5s]                  fill the node's disk
 //	eio n1                            the next fsync of a journal fails

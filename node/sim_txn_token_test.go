@@ -49,11 +49,11 @@ func TestTxnTokenOnHotKey(t *testing.T) {
 		for i := range count {
 			require.Equal(t, http.StatusOK, a.incrementOnce("n1", "b", fmt.Sprint(i)).Status)
 		}
-		a.do("clock n1 +9m", "clock n2 +9m", "clock n3 +9m")
+		a.do("clock n1 +9m", "clock n2 +9m", "clock n3 +9m", "wait 2s")
 		assert.True(t, a.incrementOnce("n2", "b", "0").Replayed)
 		a.wantValue("n1", "kv/b/count", fmt.Sprintf(`{"n":%d}`, count))
 
-		a.do("clock n1 +11m", "clock n2 +11m", "clock n3 +11m")
+		a.do("clock n1 +11m", "clock n2 +11m", "clock n3 +11m", "wait 2s")
 		assert.False(t, a.incrementOnce("n2", "b", "0").Replayed, "after its TTL")
 		a.wantValue("n1", "kv/b/count", fmt.Sprintf(`{"n":%d}`, count+1))
 	})

@@ -197,7 +197,7 @@ func TestRestoreKeepsFencingAndIdempotency(t *testing.T) {
 		before := a.ok("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id)
 		place := a.backUp()
 
-		b.do("clock n1 -30s")
+		b.do("clock n1 -30s", "wait 2s")
 		b.rondo(shell.ExitOK, "warning: the clocks of this cluster are behind", "restore", place)
 		replay := b.call("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id)
 		assert.Equal(t, "outcome_expired", replay.Code, "the replay got %s", replay.summary())

@@ -175,7 +175,7 @@ func TestReplicasRefuseEndedGenerations(t *testing.T) {
 			errs := map[string]error{}
 			_, errs["read"] = local.Read("", version, key, false)
 			_, errs["scan"] = local.Scan(t.Context(), version, &replica.ScanRequest{Bucket: "b", Partitions: []int{0}, Limit: 1, MaxScanned: 1})
-			_, errs["fallback"] = local.ServeFallback("", version, &replica.FallbackRequest{Key: key})
+			_, errs["fallback"] = local.ServeFallback(version, &replica.FallbackRequest{Key: key})
 			local.Write("", version, key, stored.Object, false, false, func(_ bool, err error) { errs["write"] = err })
 			for op, err := range errs {
 				if message.OutcomeOf(err) != health.Stale {

@@ -86,8 +86,14 @@ type Config struct {
 	// Timeout applies to operations whose context has no deadline. The default is 5 s.
 	Timeout time.Duration
 
-	// Now returns the wall clock, which timestamps writes. The default is time.Now.
+	// Now returns the cluster time, for timestamps, expiry and WriteOptions.StartBy. The default is time.Now.
 	Now func() time.Time
+
+	// AwaitClock waits briefly if Now has not been compared with other clocks yet. It may be nil.
+	AwaitClock func()
+
+	// ExtendTTL adds to the TTL of a new value how far Now may be behind. It may be nil.
+	ExtendTTL func(time.Duration) time.Duration
 
 	// AwaitStartup reports whether this node may serve its own clients yet, and may wait briefly for
 	// that. Requests from other nodes do not depend on it. If it is nil, the node always may.
@@ -121,6 +127,12 @@ func (c *Config) validate() error {
 	}
 	if c.Now == nil {
 		c.Now = time.Now
+	}
+	if c.AwaitClock == nil {
+		c.AwaitClock = func() {}
+	}
+	if c.ExtendTTL == nil {
+		c.ExtendTTL = func(ttl time.Duration) time.Duration { return ttl }
 	}
 	if c.PromisesFrom == nil {
 		c.PromisesFrom = func() uint64 { return 0 }
@@ -189,9 +201,6 @@ type Observer interface {
 
 	// Event adds n to the count of an event. Implementations must ignore unknown events.
 	Event(event Event, n int)
-
-	// ClockSkew reports that a node has sent a version with a timestamp in the future.
-	ClockSkew(peer ring.NodeID, ahead time.Duration)
 }
 
 // Event is something that an Observer counts.
@@ -220,4 +229,3 @@ type noObserver struct{}
 func (noObserver) PeerCall(ring.NodeID, string, string, time.Duration) {}
 func (noObserver) Quorum(string, api.Code)                             {}
 func (noObserver) Event(Event, int)                                    {}
-func (noObserver) ClockSkew(ring.NodeID, time.Duration)                {}

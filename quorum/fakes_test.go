@@ -146,7 +146,6 @@ func (l *eventLog) Event(name Event, n int) {
 	defer l.mu.Unlock()
 	l.events[name] += n
 }
-func (l *eventLog) ClockSkew(ring.NodeID, time.Duration) { l.Event("clock_skew", 1) }
 func (l *eventLog) count(name Event) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

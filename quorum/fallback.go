@@ -274,7 +274,7 @@ func (c *Coordinator) noHintsForKey(ctx context.Context, layout *ring.Layout, ke
 
 // HandleFallback serves an encoded replica.FallbackRequest. After an error for which
 // message.NotApplied is true, no hint was stored.
-func (c *Coordinator) HandleFallback(ctx context.Context, from ring.NodeID, ringVersion uint64, payload []byte) ([]byte, error) {
+func (c *Coordinator) HandleFallback(ctx context.Context, _ ring.NodeID, ringVersion uint64, payload []byte) ([]byte, error) {
 	req, err := message.Decode(payload, replica.FallbackRequest{})
 	if err != nil {
 		return nil, message.NewRefusal("fallback replica: %v", err)
@@ -284,7 +284,7 @@ func (c *Coordinator) HandleFallback(ctx context.Context, from ring.NodeID, ring
 	}
 	defer c.releaseAdmission(ctx, &c.fallbacks)
 
-	response, err := c.replica.ServeFallback(from, ringVersion, &req)
+	response, err := c.replica.ServeFallback(ringVersion, &req)
 	if err != nil {
 		return nil, err
 	}

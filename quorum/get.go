@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -33,22 +32,6 @@ func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions
 	result.Object = c.VisibleObject(result.Object)
 	c.reportSiblings(result.Object)
 	return result, nil
-}
-
-// MedianTime returns the lower median of the wall clocks of a key's owners, of which a majority must
-// respond. With three or more replicas, one wrong clock cannot move it forward. Errors are of type
-// *request.Error.
-func (c *Coordinator) MedianTime(ctx context.Context, key ring.Key) (time.Time, error) {
-	ctx, cancel := c.withDeadline(ctx)
-	defer cancel()
-	result, e := c.get(ctx, key, ReadOptions{R: request.Quorum, Sloppy: No, forWrite: true, everyOwner: true})
-	if e != nil {
-		return time.Time{}, e
-	}
-	if len(result.times) == 0 { // the read was repeated through the leader
-		return time.Time{}, request.Reject(api.CodeQuorumUnavailable, "the owners did not report their clocks")
-	}
-	return time.Unix(0, int64(result.medianTime())), nil
 }
 
 // medianTime returns the lower median of times, which must not be empty.

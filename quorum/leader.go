@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/deadline"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
@@ -43,7 +44,7 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 	t := p.target
 	f := forwarding{c: c, plan: *p, idempotent: p.options.barrier || p.options.ID != register.ID{}}
 	if p.options.waitUntil.IsZero() {
-		f.plan.options.waitUntil = WaitLimit(ctx, p.options.StartBy)
+		f.plan.options.waitUntil = WaitLimit(ctx, deadline.ToLocal(p.options.StartBy, c.config.Now))
 	}
 	defer func() {
 		if f.ownLease != nil {

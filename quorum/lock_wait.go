@@ -41,6 +41,7 @@ const (
 // overloaded queue, that would happen to every request.
 //
 // Its time ends with the deadline that ctx must have, or with startBy, if that is set and earlier.
+// startBy is by the clock of this machine; see deadline.ToLocal.
 func WaitLimit(ctx context.Context, startBy time.Time) time.Time {
 	deadline, _ := ctx.Deadline()
 	timeLeft := time.Until(deadline)

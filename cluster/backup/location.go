@@ -22,6 +22,8 @@ type LocationOptions struct {
 	IsJob bool
 	// MinScrubBytes is how much Scrub verifies at least; 0 = 8 MiB. Tests lower it.
 	MinScrubBytes int64
+	// Now dates new backups; nil uses time.Now.
+	Now func() time.Time
 }
 
 // Location is a store that one operation has opened for changes: to write, verify, keep, delete or prune
@@ -38,7 +40,7 @@ type Location struct {
 
 	owner     *owner        // as last read or written; nil if there was none
 	lease     *Lease        // nil until announce has succeeded
-	clockSkew time.Duration // how far the store's clock is ahead of this machine's
+	clockSkew time.Duration // how far the store's clock is ahead of options.Now
 	inventory inventory
 	findings  *scrubRecord // nil until it is needed
 
@@ -51,6 +53,9 @@ type Location struct {
 
 // OpenLocation checks that a cluster may change a store, or fails with ErrNotOwner. It writes nothing.
 func OpenLocation(ctx context.Context, s store.Store, options LocationOptions) (*Location, error) {
+	if options.Now == nil {
+		options.Now = time.Now
+	}
 	l := &Location{store: s, options: options}
 	var err error
 	l.owner, err = readOwner(ctx, s)
@@ -112,7 +117,7 @@ func (l *Location) readClock(ctx context.Context) error {
 	holds, err := listHolds(ctx, l.store)
 	for _, h := range holds {
 		if l.isOwnHold(h) {
-			l.clockSkew = time.Until(h.Modified)
+			l.clockSkew = h.Modified.Sub(l.options.Now())
 		}
 	}
 	return err
@@ -125,8 +130,8 @@ func (l *Location) writerKind() holdKind {
 	return holdCommand
 }
 
-// now returns the time by the store's clock or, until a file could be written, by this machine's.
-func (l *Location) now() time.Time { return time.Now().Add(l.clockSkew) }
+// now returns the time by the store's clock or, until a file could be written, by options.Now.
+func (l *Location) now() time.Time { return l.options.Now().Add(l.clockSkew) }
 
 // checkStillOwner fails with ErrNotOwner if another cluster has claimed the location since it was opened.
 func (l *Location) checkStillOwner(ctx context.Context) error {

@@ -116,7 +116,7 @@ func (l *Location) NewWriter(ctx context.Context, recipients Recipients) (*Write
 			Epoch:     l.lineage.Epoch,
 			Mark:      l.claimed,
 			Number:    l.inventory.lastNumber() + 1,
-			Began:     time.Now().UTC(),
+			Began:     l.options.Now().UTC(),
 			Buckets:   map[string]api.Bucket{},
 			Encrypted: recipients.Encrypts(),
 		},
@@ -514,13 +514,14 @@ func (w *Writer) checkPublishable(ctx context.Context) error {
 // has ended.
 func (w *Writer) chooseEndTime(ctx context.Context) (*Lease, error) {
 	const maxJitter = 200 * time.Millisecond // separates two writers that have both yielded
+	now := w.location.options.Now
 	for {
-		w.backup.Ended = time.Now().UTC().Add(time.Second - time.Nanosecond).Truncate(time.Second) // rounded up
+		w.backup.Ended = now().UTC().Add(time.Second - time.Nanosecond).Truncate(time.Second) // rounded up
 		reservation, err := w.location.reserveEndTime(ctx, w.backup.Ended)
 		if reservation != nil || err != nil {
 			return reservation, err
 		}
-		if err := pacing.Sleep(ctx, max(0, time.Until(w.backup.Ended))+time.Millisecond+rand.N(maxJitter)); err != nil {
+		if err := pacing.Sleep(ctx, max(0, w.backup.Ended.Sub(now()))+time.Millisecond+rand.N(maxJitter)); err != nil {
 			return nil, err
 		}
 	}

@@ -20,6 +20,9 @@ type Engine struct {
 
 	MinScrubBytes int64 // see backup.LocationOptions
 
+	// Now dates backups, and decides which values are too old to restore or import. nil uses time.Now.
+	Now func() time.Time
+
 	// Warn receives problems that do not stop an operation, and Note other things that its user should know.
 	Warn func(message string)
 	Note func(message string)
@@ -39,6 +42,13 @@ type Engine struct {
 	// PageReads, unless nil, limits how many of those operations request a page at the same time. Memory
 	// cannot do that, because a page has no size until its values have been read.
 	PageReads *semaphore.Weighted
+}
+
+func (e Engine) now() time.Time {
+	if e.Now == nil {
+		return time.Now()
+	}
+	return e.Now()
 }
 
 func (e Engine) warnf(format string, args ...any) {

@@ -173,7 +173,7 @@ func (im *Import) tryStoreIndividually(ctx context.Context, c *client.Client, re
 // dropExpired removes the expired values from records. It counts and omits records that have none
 // left.
 func (im *Import) dropExpired(records []record) []record {
-	now := time.Now()
+	now := im.engine.now()
 	var live []record
 	for _, rec := range records {
 		rec.values = unexpiredVersions(rec.values, now)

@@ -28,6 +28,7 @@ type keyWriter struct {
 	settings api.Bucket // of that bucket
 	stats    *writeStats
 	terms    Terms
+	now      func() time.Time
 
 	overwrite      bool // replace keys that have different values
 	dryRun         bool // count the keys that would be written, but write nothing
@@ -49,6 +50,7 @@ func (e Engine) newKeyWriter(bucket string, settings api.Bucket, stats *writeSta
 		settings: settings,
 		stats:    stats,
 		terms:    e.Terms,
+		now:      e.now,
 	}
 }
 
@@ -73,7 +75,7 @@ func (w *keyWriter) writeMissing(ctx context.Context, objects []api.Object) erro
 		if w.noExpiry {
 			object.Values = withoutExpiry(object.Values)
 		}
-		versions := unexpiredVersions(object.Values, time.Now())
+		versions := unexpiredVersions(object.Values, w.now())
 		switch {
 		case len(versions) > 0:
 			pending[object.Key] = &pendingKey{versions: versions}
@@ -149,7 +151,7 @@ func (w *keyWriter) syncPendingKeys(ctx context.Context, pending pendingKeys) er
 func (w *keyWriter) planWrite(pending pendingKeys, current *api.Object) (write api.Operation, needed bool) {
 	wanted := pending[current.Key]
 	keepsSiblings := w.settings.Resolve == api.DefaultBucket.Resolve && w.settings.Consistency != api.Linearizable
-	upToDate := sameVersions(wanted.versions, current.Values, w.settings)
+	upToDate := sameVersions(wanted.versions, current.Values, w.settings, w.now())
 	switch {
 	case upToDate && wanted.maybeWritten: // the write with the unknown outcome was applied
 		w.markWritten(pending, current.Key)

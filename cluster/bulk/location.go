@@ -36,7 +36,7 @@ func (e Engine) advanceLineage(ctx context.Context) (*api.Lineage, error) {
 
 // openLocation opens a store for changes. With force, the engine needs no client unless it makes a backup.
 func (e Engine) openLocation(ctx context.Context, s store.Store, force bool) (*backup.Location, error) {
-	options := backup.LocationOptions{Force: force, IsJob: e.IsJob, MinScrubBytes: e.MinScrubBytes}
+	options := backup.LocationOptions{Force: force, IsJob: e.IsJob, MinScrubBytes: e.MinScrubBytes, Now: e.Now}
 	if e.Client != nil {
 		options.Lineage = e.advanceLineage
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -83,7 +82,7 @@ func (r *Restore) restoreUsers(ctx context.Context, saved []api.User) error {
 		case exists[user.Name]:
 			counts.Existing++
 			continue
-		case user.Expires != nil && user.Expires.Before(time.Now()):
+		case user.Expires != nil && user.Expires.Before(r.engine.now()):
 			counts.Expired++
 			continue
 		case r.options.DryRun:

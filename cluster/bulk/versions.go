@@ -38,8 +38,7 @@ func dataSize(versions []api.Value) (size int) {
 
 // sameVersions reports whether a key has exactly the wanted versions, in any order. It ignores
 // expired versions on both sides.
-func sameVersions(want, have []api.Value, bucket api.Bucket) bool {
-	now := time.Now()
+func sameVersions(want, have []api.Value, bucket api.Bucket, now time.Time) bool {
 	have = unexpiredVersions(have, now)
 	for _, w := range unexpiredVersions(want, now) {
 		i := slices.IndexFunc(have, func(h api.Value) bool { return sameVersion(w, h, bucket) })

@@ -80,7 +80,7 @@ type Config struct {
 	RPC       *rpc.Mux
 	Nodes     func() []rpc.Node // all nodes of the cluster
 	Logger    *slog.Logger
-	Now       func() time.Time // wall clock
+	Now       func() time.Time // the cluster time
 
 	// Client returns a client of this node with admin rights.
 	Client func() *client.Client

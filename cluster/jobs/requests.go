@@ -100,7 +100,7 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 		return api.Job{}, err
 	}
 	// Whatever can be checked now is refused without a job.
-	_, chosen, err := m.prepareRestore(ctx, bulk.Engine{Terms: bulk.APITerms}, id, options)
+	_, chosen, err := m.prepareRestore(ctx, bulk.Engine{Terms: bulk.APITerms, Now: m.config.Now}, id, options)
 	if err != nil {
 		return api.Job{}, err
 	}
@@ -149,7 +149,7 @@ func (m *Manager) KeepBackup(ctx context.Context, id string, until time.Time, fo
 	if err := m.requireLocation(); err != nil {
 		return err
 	}
-	engine := bulk.Engine{Client: m.config.Client(), Terms: bulk.APITerms}
+	engine := bulk.Engine{Client: m.config.Client(), Terms: bulk.APITerms, Now: m.config.Now}
 	err := engine.KeepBackup(ctx, m.location, id, until, force)
 	switch {
 	case err == nil:

@@ -17,7 +17,7 @@ import (
 // work does the job, until it is done or ctx ends.
 func (r *runner) work(ctx context.Context) result {
 	config := &r.manager.config
-	engine := bulk.Engine{Client: config.Client(), Terms: bulk.APITerms, IsJob: true, InNode: true, Warn: r.warn, Note: r.warn, Pace: config.Pace}
+	engine := bulk.Engine{Client: config.Client(), Terms: bulk.APITerms, IsJob: true, InNode: true, Warn: r.warn, Note: r.warn, Pace: config.Pace, Now: config.Now}
 	switch r.job.Kind {
 	case api.JobRestore:
 		return r.restore(ctx, engine)

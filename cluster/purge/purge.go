@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/cluster/clock"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
@@ -38,7 +39,7 @@ type Config struct {
 	Membership  Membership
 	Throttle    pacing.Throttle
 	Logger      *slog.Logger
-	Now         func() time.Time // wall clock, which decides whether a value has expired
+	Clock       *clock.Clock // decides whether a value has expired
 
 	// ReadOnlyReason returns "" if writes are allowed.
 	ReadOnlyReason func() string
@@ -119,7 +120,7 @@ func (p *Purger) purgeOnce(ctx context.Context) error {
 	lastProgress := time.Now()
 	return p.config.Store.PurgeEndedGenerations(ctx, storage.PurgeOptions{
 		Save: func(key ring.Key, object vclock.Object) error {
-			values, err := p.valuesToSave(ctx, key, object)
+			values, err := p.valuesToSave(object)
 			if err != nil {
 				return err
 			}

@@ -28,7 +28,7 @@ func (p *Purger) SaveUnmerged(ctx context.Context, key ring.Key, object vclock.O
 	if ring.IsHiddenBucket(key.Bucket) {
 		return nil // the slots and tokens of transactions are of no use outside the protocol
 	}
-	values, err := p.valuesToSave(ctx, key, object)
+	values, err := p.valuesToSave(object)
 	if err != nil {
 		return err
 	}
@@ -48,32 +48,14 @@ func deleteMarker(version vclock.Sibling) vclock.Sibling {
 }
 
 // valuesToSave returns the values that a read of the object would return. The others are discarded,
-// so it fails if one has expired only by this node's clock.
-func (p *Purger) valuesToSave(ctx context.Context, key ring.Key, object vclock.Object) ([]vclock.Sibling, error) {
+// so it fails while only this node's clock would decide what has expired.
+func (p *Purger) valuesToSave(object vclock.Object) ([]vclock.Sibling, error) {
+	p.config.Clock.Await()
+	if !p.config.Clock.IsCompared() {
+		return nil, errors.New("cannot compare clocks to tell which values have expired: check the connections to the other nodes")
+	}
 	versions := slices.Clone(p.config.Coordinator.VisibleObject(object).Siblings)
-	values := slices.DeleteFunc(versions, func(version vclock.Sibling) bool { return version.Tombstone })
-
-	now := uint64(p.config.Now().UnixNano())
-	lastExpiry := uint64(0)
-	for _, version := range object.Siblings {
-		if version.Expired(now) && !version.IsDelete() {
-			lastExpiry = max(lastExpiry, version.Expiry)
-		}
-	}
-	if lastExpiry == 0 {
-		return values, nil
-	}
-
-	// The key's own bucket may no longer be readable.
-	bucketID, _ := p.config.Buckets.Resolve(originalBucket(key) + api.RecoveredSuffix)
-	median, err := p.config.Coordinator.MedianTime(ctx, ring.NewKey(bucketID, key.Name))
-	if err != nil {
-		return nil, fmt.Errorf("confirm that a value has expired: %w", err)
-	}
-	if uint64(median.UnixNano()) < lastExpiry {
-		return nil, errors.New("a value has expired only by the clock of this node: synchronize the clocks")
-	}
-	return values, nil
+	return slices.DeleteFunc(versions, func(version vclock.Sibling) bool { return version.Tombstone }), nil
 }
 
 // originalBucket returns the name of a key's bucket without api.RecoveredSuffix, because a recovered

@@ -30,10 +30,11 @@ const maxPooledBuffer = 64 << 10
 type Env struct {
 	Node     Node
 	Logger   *slog.Logger
-	Memory   *budget.Budget  // for request and response bodies
-	Requests *budget.Limit   // client requests in flight
-	Stopping context.Context // canceled when the server begins to shut down
-	Proxies  TrustedProxies  // whose X-Forwarded-For header names the client
+	Memory   *budget.Budget   // for request and response bodies
+	Requests *budget.Limit    // client requests in flight
+	Stopping context.Context  // canceled when the server begins to shut down
+	Proxies  TrustedProxies   // whose X-Forwarded-For header names the client
+	Now      func() time.Time // the cluster time
 	Drain    DrainState
 }
 
@@ -80,7 +81,7 @@ type Call struct {
 	Start time.Time
 	// Timeout is how long the request may take, counted from Start.
 	Timeout time.Duration
-	// Deadline is an absolute deadline that the client has set in addition; zero if there is none.
+	// Deadline is a deadline in cluster time that the client has set in addition; zero if there is none.
 	Deadline time.Time
 
 	// User is the authenticated or anonymous user; nil on routes that are open to everybody.
@@ -140,6 +141,9 @@ type LogDetails struct {
 	Replicas []api.ReplicaReceipt
 }
 
+// Now returns the cluster time. Unlike Start, it can be compared with times from clients and other nodes.
+func (c *Call) Now() time.Time { return c.env.Now() }
+
 // Begin prepares a new or recycled Call for a request, and sets the headers that every response has.
 // End must follow.
 func (c *Call) Begin(env *Env, w http.ResponseWriter, r *http.Request) {
@@ -156,6 +160,10 @@ func (c *Call) Begin(env *Env, w http.ResponseWriter, r *http.Request) {
 	header := w.Header()
 	header["Cache-Control"] = NoCache
 	header["Cross-Origin-Resource-Policy"] = sameOrigin
+	if now := c.Now(); now.Sub(c.Start).Abs() > time.Second {
+		// Clients derive deadlines and idempotency keys from this header, for which net/http uses the wall clock.
+		header.Set("Date", now.UTC().Format(http.TimeFormat))
+	}
 	c.Response.closeIfDraining() // for responses that bypass SendHeader
 	if c.bodyUnread {
 		// To keep the connection alive, net/http would read the whole body before it sends an
@@ -283,8 +291,8 @@ func (c *Call) IsWrite() bool {
 // made newer writes through another node.
 func (c *Call) Context() (context.Context, context.CancelFunc) {
 	end := c.Start.Add(c.Timeout)
-	if !c.Deadline.IsZero() && c.Deadline.Before(end) {
-		end = c.Deadline
+	if local := deadline.ToLocal(c.Deadline, c.Now); !local.IsZero() && local.Before(end) {
+		end = local
 	}
 	parent := request.WithUser(c.Request.Context(), c.account.User())
 	ctx, cancel := deadline.NewContext(parent, end)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/deadline"
 )
 
 // errDeadlinePassed is the cause with which long-running requests are canceled at Call.Deadline.
@@ -58,7 +59,7 @@ func (c *Call) checkDeadline() error {
 	if c.Deadline.IsZero() {
 		return nil
 	}
-	late := time.Since(c.Deadline)
+	late := c.Now().Sub(c.Deadline)
 	if late < 0 {
 		return nil
 	}
@@ -70,5 +71,5 @@ func (c *Call) withDeadline(parent context.Context) (context.Context, context.Ca
 	if c.Deadline.IsZero() {
 		return parent, func() {}
 	}
-	return context.WithDeadlineCause(parent, c.Deadline, errDeadlinePassed)
+	return context.WithDeadlineCause(parent, deadline.ToLocal(c.Deadline, c.Now), errDeadlinePassed)
 }

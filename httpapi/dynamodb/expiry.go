@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/clock"
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/internal/pacing"
@@ -46,9 +47,8 @@ type ExpirerConfig struct {
 	// ReadOnlyReason returns "" if writes are allowed.
 	ReadOnlyReason func() string
 
-	// Now returns the time according to the owners of a key; see quorum.Coordinator.MedianTime. Deletes
-	// cannot be undone, so they must not depend on the clock of this node alone.
-	Now func(ctx context.Context, key ring.Key) (time.Time, error)
+	// Clock decides which items have expired.
+	Clock *clock.Clock
 }
 
 // Expirer deletes the items whose TTL attribute is in the past. It finds them through a field index.
@@ -81,6 +81,9 @@ func NewExpirer(config ExpirerConfig) *Expirer { return &Expirer{config: config}
 func (e *Expirer) Run(ctx context.Context) {
 	pause := sweepInterval
 	for pacing.Sleep(ctx, pause) == nil {
+		if !e.config.Clock.IsCompared() {
+			continue // deletes must not depend on the clock of this node alone
+		}
 		start := time.Now()
 		hasBacklog := e.sweep(ctx)
 
@@ -171,10 +174,7 @@ func (e *Expirer) sweepTable(ctx context.Context, t *expiringTable) error {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
 	if search.Cursor == "" {
-		now, err := e.config.Now(ctx, ring.NewKey(t.bucketID, unusedKey))
-		if err != nil {
-			return fmt.Errorf("read the clocks of the replicas: %w", err)
-		}
+		now := e.config.Clock.Now()
 		search = quorum.ListOptions{
 			By:       t.TTLIndex(),
 			From:     strconv.FormatInt(now.Add(-maxExpiryAge).Unix(), 10),

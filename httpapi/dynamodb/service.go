@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -49,6 +50,7 @@ type Config struct {
 	Node         kv.Node
 	Observer     Observer
 	Logger       *slog.Logger
+	Now          func() time.Time // the cluster time
 
 	// ClientName names this node in idempotency keys. It must be unique in the cluster, and should
 	// survive restarts, because items remember the last write of each name.

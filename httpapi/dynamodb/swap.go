@@ -331,7 +331,7 @@ func (r *round) postponeFrom(position int) {
 // store writes a value if the key still has the revision of read. conflict is true if it has not, and the
 // value will certainly never be stored.
 func (r *round) store(ctx context.Context, read vclock.Object, value request.Value) (conflict bool, err error) {
-	options := quorum.WriteOptions{ID: r.newID(time.Now()), ReservedBytes: r.memory.Taken, RequestBytes: r.memory.RequestTotal()}
+	options := quorum.WriteOptions{ID: r.newID(r.config.Now()), ReservedBytes: r.memory.Taken, RequestBytes: r.memory.RequestTotal()}
 	options.Turn = r.turn
 	r.turn = 0
 	if read.IsRegister() {

@@ -74,7 +74,7 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 		if err != nil {
 			return err
 		}
-		options.ID, err = idempotencyKey(header)
+		options.ID, err = idempotencyKey(header, c.Now())
 	case len(header["Idempotency-Key"]) > 0 && !isConditional: // clients add one to a condition unasked
 		err = problem.Invalid("the header Idempotency-Key needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
 	default:
@@ -119,7 +119,7 @@ func tokenFromConditionalHeaders(header http.Header, token string, hasToken bool
 }
 
 // idempotencyKey parses the Idempotency-Key header. It returns the zero ID if there is none.
-func idempotencyKey(header http.Header) (register.ID, error) {
+func idempotencyKey(header http.Header, now time.Time) (register.ID, error) {
 	var none register.ID
 	values := header["Idempotency-Key"]
 	if len(values) == 0 {
@@ -133,7 +133,7 @@ func idempotencyKey(header http.Header) (register.ID, error) {
 	if err != nil {
 		return none, problem.Invalid("Idempotency-Key: %s: %v", problem.QuoteInput(values[0]), err)
 	}
-	if ahead := time.Until(id.Time()); ahead > register.MaxAhead {
+	if ahead := id.Time().Sub(now); ahead > register.MaxAhead {
 		return none, problem.Reject(api.CodeIdempotencyKeyAhead, "Idempotency-Key: %s has a timestamp %v in the future: check the clocks of the client and of this node", problem.QuoteInput(values[0]), ahead.Round(time.Second))
 	}
 	return id, nil

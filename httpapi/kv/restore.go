@@ -59,7 +59,7 @@ func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value,
 	if c.Linearizable {
 		revision = values[0].Revision()
 	}
-	maxRevision := uint64(time.Now().Add(register.MaxAhead).UnixNano())
+	maxRevision := uint64(c.Now().Add(register.MaxAhead).UnixNano())
 	if revision > maxRevision && !c.IsAdmin() {
 		return request.Value{}, problem.Invalid("revision %d is ahead of this node's clock: correct the clock, or restore as an admin", revision)
 	}

@@ -30,7 +30,7 @@ const (
 	// sends a reset.
 	maxPendingKeys = 20_000
 
-	// maxClockSkew is the clock skew above which nodes report a problem. Within it, an owner may
+	// maxClockSkew bounds how far the cluster time differs between nodes. Within it, an owner may
 	// announce the expiry of a value that is still live by this node's clock.
 	maxClockSkew = 5 * time.Second
 )
@@ -140,7 +140,7 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 	}
 
 	for key, expiry := range s.expiries {
-		if time.Now().UnixNano() > expiry {
+		if s.call.Now().UnixNano() > expiry {
 			s.pending[key] = true
 			delete(s.expiries, key)
 		}
@@ -179,7 +179,7 @@ func (s *watchStream) sendKey(ctx context.Context, key string) error {
 		return err
 	}
 
-	expiry := unannouncedExpiry(result.Object, time.Now())
+	expiry := unannouncedExpiry(result.Object, s.call.Now())
 	if expiry != 0 && len(s.expiries) < maxPendingKeys {
 		s.expiries[key] = expiry
 	}

@@ -36,6 +36,7 @@ func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Conte
 	engine := bulk.Engine{
 		Client:    h.config.LocalClient(c),
 		Terms:     bulk.APITerms,
+		Now:       c.Now,
 		InNode:    true,
 		Memory:    pool,
 		PageReads: h.exportReads,

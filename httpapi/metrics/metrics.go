@@ -59,7 +59,6 @@ var (
 	peerFailures       = Peers.Counter("rondo_peer_failed_calls_total", "Calls of the coordinator to a peer with an outcome other than ok.")
 	peerReplicaLatency = Peers.Summary("rondo_peer_replica_seconds", "Sum and count of the latency of replica reads and writes on a peer.")
 	rpcCalls           = Peers.Counter("rondo_peer_rpc_calls_total", "Calls to other nodes for anti-entropy, membership, ring changes, monitoring and watchers, by method.")
-	clockSkew          = Peers.Gauge("rondo_clock_skew_seconds", "How far the timestamps of a peer were ahead of this node's clock when skew was last detected.")
 )
 
 // eventCounters are the counters for the events of the coordinator.
@@ -105,7 +104,6 @@ type Metrics struct {
 	peerFailures       *prometheus.CounterVec
 	peerReplicaLatency *prometheus.SummaryVec
 	rpcCalls           *prometheus.CounterVec
-	clockSkew          *prometheus.GaugeVec
 	peers              sync.Map     // the *peerSeries of each node name that has its own label value
 	peerCount          atomic.Int64 // attempts to add to peers
 }
@@ -158,7 +156,6 @@ func New(names *nodename.Directory, nodeMetrics ...Definition) *Metrics {
 	m.peerFailures = m.newCounter(peerFailures, "peer")
 	m.peerReplicaLatency = m.newSummary(peerReplicaLatency, "peer")
 	m.rpcCalls = m.newCounter(rpcCalls, "method")
-	m.clockSkew = m.newGauge(clockSkew, "peer")
 
 	for _, definition := range slices.Concat(serverMetrics.Definitions(), nodeMetrics) {
 		m.definitions[definition.Name] = definition
@@ -168,12 +165,6 @@ func New(names *nodename.Directory, nodeMetrics ...Definition) *Metrics {
 
 func (m *Metrics) newCounter(d Definition, labels ...string) *prometheus.CounterVec {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{Name: d.Name, Help: d.Help}, labels)
-	m.registerCollector(d, vec)
-	return vec
-}
-
-func (m *Metrics) newGauge(d Definition, labels ...string) *prometheus.GaugeVec {
-	vec := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: d.Name, Help: d.Help}, labels)
 	m.registerCollector(d, vec)
 	return vec
 }
@@ -267,11 +258,6 @@ func (m *Metrics) PeerCall(peer ring.NodeID, class, outcome string, latency time
 // label would add too many series.
 func (m *Metrics) RPCCall(method string) {
 	m.rpcCalls.WithLabelValues(method).Inc()
-}
-
-// ClockSkew records how far the clock of another node is ahead.
-func (m *Metrics) ClockSkew(peer ring.NodeID, ahead time.Duration) {
-	m.clockSkew.WithLabelValues(m.seriesOf(peer).label).Set(ahead.Seconds())
 }
 
 // seriesOf returns the series of a node, and creates them on first use. A replacement continues the

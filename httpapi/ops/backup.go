@@ -52,8 +52,8 @@ func (in *RecordBackupInput) readRequest(c *call.Call) error {
 	}
 
 	ended := body.Ended.UTC().Truncate(time.Second)
-	if ended.After(c.Start.Add(time.Minute)) { // a time in the future would mask later backups
-		ended = c.Start.UTC().Truncate(time.Second)
+	if ended.After(c.Now().Add(time.Minute)) { // a time in the future would mask later backups
+		ended = c.Now().UTC().Truncate(time.Second)
 	}
 	in.ended = &ended
 	in.isAdmin = c.IsAdmin()

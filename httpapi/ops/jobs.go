@@ -91,7 +91,7 @@ func (s *Service) StartBackup(c *call.Call, query JobQuery) error {
 		return problem.Invalid("max_pause: %v", err)
 	}
 	if options.KeepUntil != "" {
-		until, err := api.ParseKeepUntil(options.KeepUntil, c.Start)
+		until, err := api.ParseKeepUntil(options.KeepUntil, c.Now())
 		if err != nil {
 			return problem.Invalid("keep_until: %v", err)
 		}
@@ -175,7 +175,7 @@ func (in *KeepBackupInput) readRequest(c *call.Call) error {
 	if change.KeepUntil == nil {
 		return nil
 	}
-	in.until, err = api.ParseKeepUntil(*change.KeepUntil, c.Start)
+	in.until, err = api.ParseKeepUntil(*change.KeepUntil, c.Now())
 	if err != nil {
 		return problem.Invalid("keep_until: %v", err)
 	}

@@ -114,7 +114,7 @@ func (in *GrantsInput) readRequest(c *call.Call) error {
 
 	if body.Expires != nil {
 		in.expires = *body.Expires
-		if in.expires.Before(c.Start) {
+		if in.expires.Before(c.Now()) {
 			return problem.Invalid("expires %s is in the past", in.expires.Format(time.RFC3339))
 		}
 	}
@@ -186,7 +186,7 @@ func (in *RotatePasswordInput) readRequest(c *call.Call) error {
 			return problem.Invalid("keep=%s is not a valid duration; %s", problem.QuoteInput(body.Keep), usage)
 		}
 		if grace > 0 {
-			in.graceEnd = c.Start.Add(grace)
+			in.graceEnd = c.Now().Add(grace)
 		}
 	}
 	return in.UserInput.readRequest(c)

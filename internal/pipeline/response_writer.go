@@ -64,7 +64,7 @@ func (w *responseWriter) runHandler() (returned bool) {
 func (w *responseWriter) encodeHead() []byte {
 	status := cmp.Or(w.status, http.StatusOK)
 	delete(w.header, "Connection")
-	if status >= http.StatusBadRequest { // a client whose idempotency key is rejected needs the time
+	if status >= http.StatusBadRequest && w.header["Date"] == nil { // a client whose idempotency key is rejected needs the time
 		w.header["Date"] = []string{time.Now().UTC().Format(http.TimeFormat)}
 	}
 	w.head.B = w.head.B[:0]

@@ -26,12 +26,13 @@ const (
 	GCCollect        ID = 11
 	LagHeartbeat     ID = 12
 
-	// Membership: packages gossip and node.
+	// Membership: packages gossip, clock and node.
 
 	FormationAccept ID = 20
 	FormationQuery  ID = 21
 	SyncLayout      ID = 22
 	ConfirmStart    ID = 23
+	ReadClock       ID = 24
 
 	// Ring changes and bucket settings: package topology.
 
@@ -93,6 +94,7 @@ var methods = map[ID]struct {
 	FormationQuery:  {"formation_query", peer.OpControl},
 	SyncLayout:      {"sync_layout", peer.OpControl},
 	ConfirmStart:    {"confirm_start", peer.OpControl},
+	ReadClock:       {"read_clock", peer.OpControl},
 
 	RingPaxos:        {"ring_paxos", peer.OpControl},
 	RingProgress:     {"ring_progress", peer.OpControl},

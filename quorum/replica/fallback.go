@@ -10,7 +10,7 @@ import (
 // ServeFallback serves a request to this node as a fallback replica in a sloppy quorum. It either
 // stores an object as a hint for an owner that is down, or returns the hints or the leftover that it
 // holds for a key. It does not sync: if req.Sync is set, the caller must do that before it responds.
-func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *FallbackRequest) (FallbackResponse, error) {
+func (r *Replica) ServeFallback(ringVersion uint64, req *FallbackRequest) (FallbackResponse, error) {
 	own, err := r.CompatibleLayout(ringVersion)
 	if err != nil {
 		return FallbackResponse{}, err
@@ -25,7 +25,7 @@ func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *Fallb
 
 	response := FallbackResponse{RingVersion: own.Version()}
 	if req.Owner != "" {
-		return response, r.storeHint(from, own, ringVersion, n, req)
+		return response, r.storeHint(own, ringVersion, n, req)
 	}
 	read := r.store.MergedHintedObject
 	if req.Leftover {
@@ -40,7 +40,7 @@ func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *Fallb
 
 // storeHint checks and stores a write for an owner that is down. It need not enter the write gate: a
 // hint promises only eventual delivery, and goes to whichever nodes hold the key by then.
-func (r *Replica) storeHint(from ring.NodeID, own *ring.Layout, ringVersion uint64, n int, req *FallbackRequest) error {
+func (r *Replica) storeHint(own *ring.Layout, ringVersion uint64, n int, req *FallbackRequest) error {
 	if err := r.checkInService(); err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (r *Replica) storeHint(from ring.NodeID, own *ring.Layout, ringVersion uint
 	if own.Owns(r.config.Membership.Self(), partition, n) { // it would count twice in the quorum
 		return NotOwnerError(own, ringVersion, "fallback replica: this node owns partition %d itself (n=%d): bucket settings may still be propagating", partition, n)
 	}
-	if _, err := r.decodeObject(from, req.Object); err != nil {
+	if _, err := decodeObject(req.Object); err != nil {
 		return err
 	}
 	if err := r.store.CheckSpace(false); err != nil {

@@ -46,9 +46,6 @@ type Config struct {
 
 	// OnPromise is called after this replica has promised a ballot to another node.
 	OnPromise func(group ring.ReplicaGroup, promise register.Promise)
-
-	// OnClockSkew is called when a node sends a version with a timestamp in the future.
-	OnClockSkew func(peer ring.NodeID, ahead time.Duration)
 }
 
 // Replica serves the requests of coordinators from the local store. It does not trust them: it

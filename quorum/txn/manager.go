@@ -9,6 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/deadline"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/request"
@@ -57,8 +58,11 @@ type Config struct {
 	// ReadOnlyReason returns why this node accepts no writes, or "" if it does.
 	ReadOnlyReason func() string
 
-	// Now returns the wall clock, from which revisions are derived.
+	// Now returns the cluster time, from which revisions are derived.
 	Now func() time.Time
+
+	// ExtendTTL adds to the TTL of a new value how far the cluster time may be behind.
+	ExtendTTL func(time.Duration) time.Duration
 
 	// Logger may be nil, which discards all messages.
 	Logger *slog.Logger
@@ -169,7 +173,7 @@ func (m *Manager) admit(ctx context.Context, req Request) (*transaction, *reques
 		return nil, request.LimitError(err)
 	}
 	t.references.Store(1)
-	t.waitUntil = m.waitLimit(ctx, req.StartBy)
+	t.waitUntil = m.waitLimit(ctx, deadline.ToLocal(req.StartBy, m.config.Now))
 	return t, nil
 }
 

@@ -79,7 +79,7 @@ func (d Dir) List(_ context.Context, dir string) ([]File, error) {
 		return nil, fmt.Errorf("list backups: %w", err)
 	}
 
-	var files []File
+	var files, temporary []File
 	for _, entry := range entries {
 		name := dir + "/" + entry.Name()
 		info, err := os.Stat(d.path(name)) // follows a symbolic link, as Get does
@@ -94,8 +94,15 @@ func (d Dir) List(_ context.Context, dir string) ([]File, error) {
 		case info.IsDir():
 		case !strings.HasPrefix(entry.Name(), tempPrefix):
 			files = append(files, File{Name: name, Size: info.Size(), Modified: info.ModTime()})
-		case time.Since(info.ModTime()) > staleTempAge:
-			_ = os.Remove(d.path(name)) // a restore may be reading from a read-only directory
+		default:
+			temporary = append(temporary, File{Name: name, Modified: info.ModTime()})
+		}
+	}
+	for _, temp := range temporary {
+		// This machine's clock may be ahead, so another file must confirm the age.
+		isMuchNewer := func(f File) bool { return f.Modified.Sub(temp.Modified) > staleTempAge }
+		if time.Since(temp.Modified) > staleTempAge && slices.ContainsFunc(files, isMuchNewer) {
+			_ = os.Remove(d.path(temp.Name)) // a restore may be reading from a read-only directory
 		}
 	}
 	return files, nil
