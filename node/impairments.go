@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
@@ -68,6 +69,9 @@ func (in *instance) impairments() []api.Impairment {
 		in.addReplicaImpairments(&list, layout)
 		in.addRecovery(&list, layout)
 	}
+	if status := in.clock.Status(); status.Outlier {
+		list.add(api.CauseClock, describeClockOffset(status.Offset), api.AffectsClients)
+	}
 	if ok, why := in.provisioner.Ready(); !ok {
 		list.add(api.CauseProvisioning, why, api.AffectsClients)
 	}
@@ -82,6 +86,14 @@ func (in *instance) impairments() []api.Impairment {
 		}
 	}
 	return slices.DeleteFunc(list, func(impairment api.Impairment) bool { return len(impairment.Affects) == 0 })
+}
+
+func describeClockOffset(offset time.Duration) string {
+	direction := "ahead of"
+	if offset < 0 {
+		direction = "behind"
+	}
+	return fmt.Sprintf("the clock is %v %s the majority, whose time the node uses instead; check NTP", offset.Abs().Round(time.Second), direction)
 }
 
 // addMembershipImpairments adds what follows from the node's place in the cluster. layout may be nil.

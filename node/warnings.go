@@ -30,6 +30,12 @@ func (in *instance) ownWarnings() []api.Warning {
 			Message: "another program has deleted the journal or manifest of the database; check in the log that it was restored, and exclude the data directory from cleanup jobs, because db/*.log is data.",
 		})
 	}
+	if in.clock.Status().NoMajority {
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningClocksDisagree,
+			Message: "no majority of the members agrees on the time, so values and locks may expire late; check NTP on all nodes.",
+		})
+	}
 	for _, variable := range in.config.UnknownVariables {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningUnknownSetting,

@@ -395,7 +395,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="rondo", instance="n1"}', values: 1x55}
-      - {series: 'rondo_clock_skew_seconds', values: 90+0.001x15 90x40}
+      - {series: 'rondo_clock_skew_seconds', values: 90x15 0x40}
+      - {series: 'rondo_impaired{cause="clock"}', values: 1x15}
     promql_expr_test:
       - expr: *firing
         eval_time: 15m

@@ -356,13 +356,12 @@ groups:
             Renew the --http-cert and --http-key files. No restart is needed.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondocertificateexpiressoon
 
-      # The metric keeps its last value after the clock has been corrected.
       - alert: RondoClockWrong
-        expr: abs(rondo_clock_skew_seconds) > 10 and changes(rondo_clock_skew_seconds[30m]) > 0
-        for: 10m
+        expr: rondo_clock_skew_seconds and on(instance) rondo_impaired{cause="clock"}
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Node {{ $labels.instance }} reports a clock skew of {{ $value | humanizeDuration }}.
+          summary: The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}.
           description: >-
-            Clock skew affects TTL expiry and last-writer-wins buckets. Check NTP on all nodes.
+            The node uses the time of the others, and is not ready. Check NTP on its machine.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoclockwrong
