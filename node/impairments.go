@@ -183,7 +183,9 @@ func (in *instance) ownedRecoveringGroups(layout *ring.Layout) []ring.ReplicaGro
 // may not know that themselves.
 func (in *instance) observedImpairments() (observed []api.Impairment) {
 	for _, n := range in.members.Nodes() {
-		if n.Health == gossip.Alive || !n.Member && !n.Joining {
+		isPeer := n.ID != in.store.NodeID() && (n.Member || n.Joining)
+		isUsable := n.Health == gossip.Alive && in.client.HasCheckedMTU(n.ID)
+		if !isPeer || isUsable {
 			continue
 		}
 		impairment := api.Impairment{
@@ -195,6 +197,10 @@ func (in *instance) observedImpairments() (observed []api.Impairment) {
 			Message: "it cannot be reached; if it is running, check the network in both directions",
 		}
 		switch {
+		case n.Health == gossip.Alive:
+			// A restart may have moved either node to a host with a wrong MTU.
+			impairment.Cause = api.CauseStarting
+			impairment.Message = "the link to it has not been checked yet"
 		case n.DiskFailed:
 			impairment.Cause = api.CauseDiskFailed
 			impairment.Message = "it went offline after a disk error, and returns once it can open its store; see its log" + diskAdvice

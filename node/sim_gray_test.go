@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/internal/test/race"
 )
@@ -44,6 +45,12 @@ func TestFirstYesAfterAMovedDirectory(t *testing.T) {
 		r.step("drain n1", "snapshot n1", "restore n1", "start n1")
 		require.True(t, r.stopAtFirstYes("n3", "n2", 30*time.Second), "safe-to-stop has approved")
 		r.wantRequestsToSucceed("safe-to-stop has approved n2")
+	})
+}
+
+func TestNoYesAfterARestartWithAWrongMTU(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "drain n1", "mtu n1", "start n1"}, func(t *testing.T, a *apiTest) {
+		require.False(t, newGrayRun(a, 1).stopAtFirstYes("n3", "n2", 15*time.Second), "safe-to-stop has approved")
 	})
 }
 
@@ -196,11 +203,13 @@ func (r *grayRun) checkHealth() {
 			continue // it cannot open its store
 		}
 		require.Equal(r.t, http.StatusOK, response.Status, response.Body)
-		summary := decodeResponse[struct{ Status, Message string }](r.t, response)
+		summary := decodeResponse[api.ClusterHealth](r.t, response)
 		r.t.Logf("%s: %s", node, summary.Message)
 		if summary.Status != health.Unavailable {
 			r.wantRequestsToSucceed("health has promised quorums")
-			require.NotEqual(r.t, health.Healthy, summary.Status, "the status during a fault")
+			if len(summary.Warnings) == 0 { // as when half of the clocks are wrong
+				require.NotEqual(r.t, health.Healthy, summary.Status, "the status during a fault")
+			}
 			return
 		}
 	}

@@ -35,6 +35,7 @@ var errLargePacketLost = errors.New("a small packet was echoed, but a large one 
 type mtuCheck struct {
 	running atomic.Bool
 	dueAt   atomic.Int64 // on the client's clock
+	done    atomic.Bool  // see Client.HasCheckedMTU
 	failed  atomic.Bool  // see Client.LosesLargePackets
 }
 
@@ -43,6 +44,13 @@ type mtuCheck struct {
 func (c *Client) LosesLargePackets(to ring.NodeID) bool {
 	l := (*c.links.Load())[to]
 	return l != nil && l.mtu.failed.Load()
+}
+
+// HasCheckedMTU is false until the first check of the link to a node has ended. LosesLargePackets says
+// nothing before that. It never blocks.
+func (c *Client) HasCheckedMTU(to ring.NodeID) bool {
+	l := (*c.links.Load())[to]
+	return l != nil && l.mtu.done.Load()
 }
 
 // startMTUCheck checks the link in the background, if that is due.
@@ -62,10 +70,12 @@ func (l *link) startMTUCheck() {
 	c.running.Go(func() {
 		defer l.mtu.running.Store(false)
 		l.checkMTU(addr)
+		l.mtu.done.Store(true)
 	})
 }
 
-// checkMTU sends probes until one succeeds. A mix of lost packets and other failures changes nothing.
+// checkMTU sends probes until one succeeds. Other failures than lost packets change nothing, so a
+// restart of the peer does not hide the fault.
 func (l *link) checkMTU(addr string) {
 	lost := 0
 	for range probesPerCheck {
@@ -78,10 +88,7 @@ func (l *link) checkMTU(addr string) {
 			lost++
 		}
 	}
-	switch lost {
-	case 0: // small packets fail too, which UnreachableFor reports
-		l.mtu.failed.Store(false)
-	case probesPerCheck:
+	if lost == probesPerCheck {
 		l.mtu.failed.Store(true)
 	}
 }

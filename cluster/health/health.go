@@ -347,7 +347,9 @@ func affectedRequestKinds(kinds map[string]bool) string {
 // describeRemedy tells the operator how to restore the quorums. down excludes nodes in unreachable
 // regions.
 func (e *evaluation) describeRemedy(down []string) string {
-	isOnlyAboutDown := len(e.impairedKinds()) == 0
+	isOnlyAboutDown := !slices.ContainsFunc(e.Impairments, func(impairment api.Impairment) bool {
+		return impairment.Cause != api.CauseIsolated && !slices.Contains(down, impairment.Node)
+	})
 
 	// A region stays unreachable while a rebuild replaces its members, and needs no failover then.
 	isDroppingMembers := len(e.awaited) < len(e.Down)

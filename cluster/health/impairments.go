@@ -37,8 +37,8 @@ func Impairments(cluster *api.Cluster, self string, reports []Report) []api.Impa
 	for _, report := range reports {
 		hasResponded[report.ID] = true
 		byNode[report.ID] = append(byNode[report.ID], report.Impairments...)
-		if report.ID != self && slices.ContainsFunc(report.Impairments, AffectsClients) {
-			continue // it gets no requests, and would blame all others if it is cut off
+		if report.ID != self && !coordinatesRequests(cluster, report) {
+			continue // it would blame all others if it is cut off
 		}
 		for _, observed := range report.Observed {
 			byNode[observed.NodeID] = addObservation(byNode[observed.NodeID], observed)
@@ -68,6 +68,17 @@ func Impairments(cluster *api.Cluster, self string, reports []Report) []api.Impa
 	return impairments
 }
 
+// coordinatesRequests reports whether requests depend on which peers a node can use. One that is not ready
+// gets only forwarded writes, and declines those for which it lacks a quorum. But it does try links that
+// lose large packets.
+func coordinatesRequests(cluster *api.Cluster, report Report) bool {
+	if !slices.ContainsFunc(report.Impairments, AffectsClients) {
+		return true
+	}
+	isUp := slices.ContainsFunc(cluster.Members, func(m api.Member) bool { return m.ID == report.ID && !m.IsDown() })
+	return isUp && len(nodesWith(report.Observed, api.CausePacketLoss)) > 0
+}
+
 // addObservation adds to the impairments of one node, and merges what several peers have observed.
 func addObservation(impairments []api.Impairment, observed api.Impairment) []api.Impairment {
 	for i, known := range impairments {
@@ -84,7 +95,8 @@ func addObservation(impairments []api.Impairment, observed api.Impairment) []api
 func needsAttention(member api.Member, impairment api.Impairment) bool {
 	switch impairment.Cause {
 	case api.CauseStarting, api.CauseProvisioning, api.CauseNotMember:
-		return member.State != "joining" && slices.Contains(impairment.Affects, api.AffectsReads)
+		hasNoRing := impairment.SeenBy == nil && slices.Contains(impairment.Affects, api.AffectsReads)
+		return hasNoRing && member.State != "joining"
 	case api.CauseUnreachable:
 		return member.Health != api.MemberDead
 	}
