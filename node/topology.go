@@ -66,6 +66,15 @@ func (d topologyDataAdapter) FreeSpace() int64 {
 	return max(s.FreeBytes-s.ReserveBytes/2, 1)
 }
 
+// StopRisks adds the risks of the store to those of anti-entropy.
+func (d topologyDataAdapter) StopRisks(node ring.NodeID) []string {
+	risks := d.Repairer.StopRisks(node)
+	if node == d.store.NodeID() && d.store.LacksJournal() {
+		risks = append(risks, "its journal was deleted, and is not restored yet, so a stop would lose recent writes: check its disk")
+	}
+	return risks
+}
+
 // DiskSize returns the size of the volume in bytes; 0 = unknown.
 func (d topologyDataAdapter) DiskSize() int64 { return d.store.Stats().TotalBytes }
 

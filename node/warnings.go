@@ -25,9 +25,13 @@ func (in *instance) ownWarnings() []api.Warning {
 		warnings = append(warnings, api.Warning{Code: api.WarningBackupLocation, Message: problem})
 	}
 	if time.Since(in.store.JournalDeletedAt()) < journalWarningPeriod {
+		outcome := "and the node has saved its contents"
+		if in.store.LacksJournal() {
+			outcome = "and the node must keep running until it can save its contents"
+		}
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningJournalDeleted,
-			Message: "another program has deleted the journal or manifest of the database; check in the log that it was restored, and exclude the data directory from cleanup jobs, because db/*.log is data.",
+			Message: "another program has deleted the journal or manifest of the database, " + outcome + "; exclude the data directory from cleanup jobs, because db/*.log is data.",
 		})
 	}
 	if in.clock.Status().NoMajority {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	lderrors "github.com/syndtr/goleveldb/leveldb/errors"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/disk"
@@ -148,8 +149,15 @@ func (s *Store) monitorDirectory() {
 }
 
 // restoreDeletedFiles writes the journals and the manifest again if another program has deleted them.
+// It replaces an emptied journal with a table.
 func (s *Store) restoreDeletedFiles() error {
 	deleted, err := s.backend.RestoreDeleted()
+	if emptied := s.backend.EmptiedJournals(); len(emptied) > 0 {
+		deleted = append(deleted, emptied...)
+		s.lacksJournal.Store(true)
+		err = errors.Join(err, s.db.flushMemtable())
+	}
+	s.lacksJournal.Store(err != nil)
 	if len(deleted) == 0 {
 		return nil
 	}
@@ -157,9 +165,21 @@ func (s *Store) restoreDeletedFiles() error {
 	if err != nil {
 		return fmt.Errorf("restore deleted files %v: %w", deleted, err)
 	}
-	s.log.Error("restored database files that another program has deleted: exclude the data directory from cleanup jobs, because db/*.log is data", "files", deleted)
+	s.log.Error("restored database files that another program has deleted or emptied: exclude the data directory from cleanup jobs, because db/*.log is data", "files", deleted)
 	return nil
 }
+
+// flushMemtable writes the memtable to a table. goleveldb does that before it compacts one of its keys.
+func (d *database) flushMemtable() error {
+	if err := d.writeSynced(new(leveldb.Batch)); err != nil {
+		return err
+	}
+	return d.CompactRange(*util.BytesPrefix([]byte(recovery.SyncRecordKey)))
+}
+
+// LacksJournal reports whether a stop would lose writes, because a deleted file could not be restored yet.
+// It never blocks.
+func (s *Store) LacksJournal() bool { return s.lacksJournal.Load() }
 
 // JournalDeletedAt returns when the store last found a journal, the manifest or CURRENT deleted, or the
 // zero time if it has not since Open. The store restores such files. It never blocks.

@@ -358,11 +358,11 @@ func (s *Store) Close() error {
 	s.monitors.Wait()
 
 	removedErr := s.failIfDirectoryLost()
-	syncErr := s.db.disk.SyncAll()
-	closeErr := wrapError("close database", s.closeDatabase())
 	if removedErr == nil && s.backend != nil {
 		removedErr = s.restoreDeletedFiles()
 	}
+	syncErr := s.db.disk.SyncAll()
+	closeErr := wrapError("close database", s.closeDatabase())
 	err := cmp.Or(removedErr, syncErr, closeErr, s.db.disk.Failure())
 	foundCorruption := s.db.counters.corruptReads.Load() > 0 || s.db.failure.corrupt.Load()
 	if err == nil && !foundCorruption {

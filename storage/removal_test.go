@@ -79,6 +79,7 @@ func TestDeletedJournalIsRestored(t *testing.T) {
 	}{
 		"journal":         {os.Remove, "*.log"},
 		"rotated journal": {rotate, "*.log"},
+		"emptied journal": {func(path string) error { return os.Truncate(path, 0) }, "*.log"},
 		"manifest":        {os.Remove, "MANIFEST-*"},
 		"current":         {os.Remove, "CURRENT*"},
 	} {

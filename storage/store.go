@@ -82,6 +82,7 @@ type Store struct {
 	hasFailingRead  atomic.Bool    // see HasFailingRead
 
 	journalDeletedAt atomic.Pointer[time.Time] // see JournalDeletedAt
+	lacksJournal     atomic.Bool               // see LacksJournal
 
 	// reclaimer tracks DiskSpace.runReclaimLoop. It is not among the monitors because it may block in
 	// goleveldb until the database is closed.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
@@ -20,6 +21,8 @@ type restorableFile struct {
 	fd    storage.FileDesc
 	files *Files
 
+	hasData atomic.Bool // a write has succeeded
+
 	mu   sync.RWMutex // held exclusively while file is replaced, which also needs Files.mu
 	file *os.File
 }
@@ -27,7 +30,11 @@ type restorableFile struct {
 func (r *restorableFile) Write(p []byte) (int, error) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.file.Write(p)
+	n, err := r.file.Write(p)
+	if n > 0 && err == nil {
+		r.hasData.Store(true)
+	}
+	return n, err
 }
 
 // Sync also syncs the directory of a manifest, as goleveldb's own files do.
@@ -61,12 +68,23 @@ func (r *restorableFile) isDeleted() bool {
 	return err == nil && found.Size() == 0 && !os.SameFile(own, found)
 }
 
+// isEmptied reports whether the file was truncated in place, as by logrotate's copytruncate. Its size does
+// not show that, because the next write restores it with a hole. But no record has a header of zeros.
+func (r *restorableFile) isEmptied() bool {
+	if !r.hasData.Load() {
+		return false
+	}
+	var header, zeros [7]byte
+	_, err := r.file.ReadAt(header[:], 0)
+	return (err == nil || errors.Is(err, io.EOF)) && header == zeros
+}
+
 // restore continues with a copy of the file. The copy gets its name only when it is complete, because
 // after a crash a part of it would hide the loss.
 func (r *restorableFile) restore() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	restored, err := createFile(r.path + deletingSuffix)
+	restored, err := createFile(r.path + deletingSuffix) // so that the next start deletes a leftover
 	if err != nil {
 		return err
 	}
@@ -138,4 +156,17 @@ func (f *Files) RestoreDeleted() (deleted []string, err error) {
 		err = errors.Join(err, f.SetMeta(f.manifest))
 	}
 	return deleted, err
+}
+
+// EmptiedJournals returns the names of the journals that another program has truncated. Their records are
+// left only in the memtables.
+func (f *Files) EmptiedJournals() (names []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for fd, r := range f.restorable {
+		if fd.Type == storage.TypeJournal && r.isEmptied() {
+			names = append(names, fd.String())
+		}
+	}
+	return names
 }

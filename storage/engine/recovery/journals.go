@@ -17,18 +17,18 @@ import (
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
-// syncRecordKey is the key of a record that says how far a journal was synced: journal number(8)
+// SyncRecordKey is the key of a record that says how far a journal was synced: journal number(8)
 // bytes(8). The record is part of every synced batch, and of the first batch after each sync. A crash
 // leaves the synced part of a journal intact. Of the rest, any page may be missing, even if later
 // ones exist.
-const syncRecordKey = "ssynced"
+const SyncRecordKey = "ssynced"
 
-// PutSyncRecord adds the record under syncRecordKey to a batch.
+// PutSyncRecord adds the record under SyncRecordKey to a batch.
 func PutSyncRecord(batch *leveldb.Batch, d *disk.Disk) {
 	journal, syncedBytes := d.SyncedPosition()
 	value := binary.BigEndian.AppendUint64(nil, uint64(journal))
 	value = binary.BigEndian.AppendUint64(value, uint64(syncedBytes))
-	batch.Put([]byte(syncRecordKey), value)
+	batch.Put([]byte(SyncRecordKey), value)
 }
 
 // truncateTornJournals examines the journals of the previous run. If a crash has torn a journal, it
@@ -90,7 +90,7 @@ type journalScan struct {
 	truncated   bool        // the last record is incomplete
 	intactBytes byteCounter // length of the journal before the first such record
 
-	syncedBytes map[int64]int64 // from the records under syncRecordKey, by journal number
+	syncedBytes map[int64]int64 // from the records under SyncRecordKey, by journal number
 }
 
 // Drop is called by goleveldb's journal reader for data that it skips.
@@ -180,9 +180,9 @@ func (n *byteCounter) Write(b []byte) (int, error) {
 // number of records.
 const batchHeaderLen = 12
 
-// Put implements leveldb.BatchReplay. It collects the records under syncRecordKey.
+// Put implements leveldb.BatchReplay. It collects the records under SyncRecordKey.
 func (s *journalScan) Put(key, value []byte) {
-	if len(value) == 16 && string(key) == syncRecordKey {
+	if len(value) == 16 && string(key) == SyncRecordKey {
 		journal := int64(binary.BigEndian.Uint64(value))
 		s.syncedBytes[journal] = int64(binary.BigEndian.Uint64(value[8:]))
 	}
