@@ -74,6 +74,11 @@ type Config struct {
 	// LosesLargePackets is the source of Node.LosesLargePackets. It must take no lock. It may be nil.
 	LosesLargePackets func(ring.NodeID) bool
 
+	// HasBetterMTU reports whether a node exchanges large packets with others, but not with this one. Only
+	// that affects readiness: if all links are bad, no node would serve clients better. It must take no lock.
+	// It may be nil.
+	HasBetterMTU func(ring.NodeID) bool
+
 	// AutoJoin makes a node ask to become a member of the ring that it finds through Join, unless
 	// it has been in a ring before.
 	AutoJoin bool
@@ -278,6 +283,9 @@ func (c *Config) setDefaults() {
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
 	if c.LosesLargePackets == nil {
 		c.LosesLargePackets = func(ring.NodeID) bool { return false }
+	}
+	if c.HasBetterMTU == nil {
+		c.HasBetterMTU = func(ring.NodeID) bool { return false }
 	}
 	if c.UnreachableFor == nil {
 		c.UnreachableFor = func(ring.NodeID) time.Duration { return 0 }

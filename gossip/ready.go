@@ -69,7 +69,7 @@ func (t *nodeTable) isIsolated(l *ring.Layout) bool {
 			return true
 		}
 		e := t.entries[id]
-		if e == nil || t.config.LosesLargePackets(id) {
+		if e == nil || t.config.HasBetterMTU(id) {
 			return false
 		}
 		if e.up {

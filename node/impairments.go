@@ -206,7 +206,7 @@ func (in *instance) observedImpairments() (observed []api.Impairment) {
 			impairment.Message = "it went offline after a disk error, and returns once it can open its store; see its log" + diskAdvice
 		case n.LosesLargePackets:
 			impairment.Cause = api.CausePacketLoss
-			impairment.Message = "only small packets get through; check the MTU of the network interfaces and tunnels between the nodes"
+			impairment.Message = "only small requests can succeed; check the MTU of the network interfaces and tunnels between the nodes"
 		}
 		observed = append(observed, impairment)
 	}

@@ -190,8 +190,8 @@ func (in *instance) buildMembership(identity *secret.Identity) error {
 		LeaveRing:  in.store.ResetOnNextOpen,
 		Security:   in.config.securitySummary(),
 
-		UnreachableFor: in.client.UnreachableFor,
-
+		UnreachableFor:    in.client.UnreachableFor,
+		HasBetterMTU:      in.client.HasBetterMTU,
 		LosesLargePackets: in.client.LosesLargePackets,
 		NotJoinedReason: func() string {
 			if in.topology == nil {

@@ -112,6 +112,7 @@ func TestSmallRequestsUseLinksThatLoseLargePackets(t *testing.T) {
 				a.do(faults...)
 				a.do("wait 10s")
 				require.True(t, a.peerSeenBy("n1", "n3").LosesLargePackets)
+				a.wantPage("n1", "/readyz", `"status":"ready"`)
 				a.useEachBucketType("n1", 3, `{"n":1}`)
 			})
 		})

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -13,13 +14,14 @@ import (
 )
 
 // A link with a wrong MTU carries hellos and pings, but hangs a connection at its first full-sized
-// packet. A probe detects that by having the server echo one byte, and then a full packet. It has a
+// packet. A probe detects that by having the server answer one byte, and echo a full packet. It has a
 // connection of its own, so that it neither hangs requests nor waits behind them. It uses no TLS, whose
 // handshake needs full packets, and carries only zeros.
 
 const (
-	probeMarker  = 0xec    // the first byte of a probe; neither a hello nor a TLS record starts with it
-	maxProbeSize = 9 << 10 // bytes that fill a jumbo frame
+	probeMarker        = 0xec    // the first byte of a probe; neither a hello nor a TLS record starts with it
+	wellConnectedReply = 0xed    // replaces its echo if the server has a link that carries large packets
+	maxProbeSize       = 9 << 10 // bytes that fill a jumbo frame
 
 	probesPerCheck = 3           // all of them must be lost, which congestion or a pause does not explain
 	probeTimeout   = time.Second // for the echo of the full packet, in addition to four round trips
@@ -37,6 +39,9 @@ type mtuCheck struct {
 	dueAt   atomic.Int64 // on the client's clock
 	done    atomic.Bool  // see Client.HasCheckedMTU
 	failed  atomic.Bool  // see Client.LosesLargePackets
+
+	lastProbePassed     atomic.Bool
+	peerIsWellConnected atomic.Bool // its last reply was wellConnectedReply
 }
 
 // LosesLargePackets reports whether small packets reach a node and return, but large ones do not. Requests
@@ -44,6 +49,23 @@ type mtuCheck struct {
 func (c *Client) LosesLargePackets(to ring.NodeID) bool {
 	l := (*c.links.Load())[to]
 	return l != nil && l.mtu.failed.Load()
+}
+
+// HasBetterMTU reports whether a node exchanges large packets with another node, but not with this one. It
+// never blocks.
+func (c *Client) HasBetterMTU(to ring.NodeID) bool {
+	l := (*c.links.Load())[to]
+	return l != nil && l.mtu.failed.Load() && l.mtu.peerIsWellConnected.Load()
+}
+
+// isWellConnected reports whether any link carries large packets.
+func (c *Client) isWellConnected() bool {
+	for _, l := range *c.links.Load() {
+		if l.mtu.lastProbePassed.Load() && l.conn.Load() != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // HasCheckedMTU is false until the first check of the link to a node has ended. LosesLargePackets says
@@ -79,7 +101,8 @@ func (l *link) startMTUCheck() {
 func (l *link) checkMTU(addr string) {
 	lost := 0
 	for range probesPerCheck {
-		err := l.client.probe(addr)
+		err := l.probe(addr)
+		l.mtu.lastProbePassed.Store(err == nil)
 		if err == nil {
 			l.mtu.failed.Store(false)
 			return
@@ -94,7 +117,8 @@ func (l *link) checkMTU(addr string) {
 }
 
 // probe sends one probe. Only errLargePacketLost says anything about the MTU.
-func (c *Client) probe(addr string) error {
+func (l *link) probe(addr string) error {
+	c := l.client
 	ctx, cancel := context.WithTimeout(c.ctx, c.config.DialTimeout)
 	defer cancel()
 	nc, err := c.config.Dial(ctx, addr)
@@ -106,9 +130,11 @@ func (c *Client) probe(addr string) error {
 	defer stop()
 
 	start := time.Now()
-	if err := awaitEcho(nc, []byte{probeMarker}, probeTimeout); err != nil {
+	small := []byte{probeMarker}
+	if err := awaitEcho(nc, small, probeTimeout); err != nil {
 		return err
 	}
+	l.mtu.peerIsWellConnected.Store(small[0] == wellConnectedReply)
 	roundTrip := time.Since(start)
 	size, err := segmentSize(nc)
 	if err != nil {
@@ -121,7 +147,7 @@ func (c *Client) probe(addr string) error {
 	return err
 }
 
-// awaitEcho sends a packet, and waits until it has come back.
+// awaitEcho sends a packet, and overwrites it with the reply.
 func awaitEcho(nc net.Conn, packet []byte, timeout time.Duration) error {
 	if err := nc.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return err
@@ -138,7 +164,14 @@ var errProbe = errors.New("MTU probe")
 
 // echoProbe is the server's side of a probe. The error always wraps errProbe. The sender is not
 // authenticated, so the connection stays subject to HelloTimeout and MaxUnidentified.
-func echoProbe(nc net.Conn) error {
-	_, err := io.Copy(nc, io.LimitReader(nc, 1+maxProbeSize))
+func (s *Server) echoProbe(nc net.Conn) error {
+	var small [1]byte
+	if _, err := io.ReadFull(nc, small[:]); err != nil {
+		return errors.Join(errProbe, err)
+	}
+	if s.config.Client != nil && s.config.Client.isWellConnected() {
+		small[0] = wellConnectedReply
+	}
+	_, err := io.Copy(nc, io.MultiReader(bytes.NewReader(small[:]), io.LimitReader(nc, maxProbeSize)))
 	return errors.Join(errProbe, err)
 }

@@ -258,7 +258,7 @@ func (s *Server) handshake(rawConn net.Conn) (*serverConn, error) {
 		return nil, fmt.Errorf("read hello: %w", err)
 	}
 	if first == probeMarker {
-		return nil, echoProbe(nc)
+		return nil, s.echoProbe(nc)
 	}
 	authenticatedID := ""
 	if s.config.Identity != nil {
