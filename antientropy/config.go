@@ -58,7 +58,7 @@ type Config struct {
 
 	NodeName func(ring.NodeID) string // display name for logs and errors
 	Rand     *rand.Rand               // owned by the Repairer after New
-	Now      func() time.Time         // wall clock, for hybrid timestamps
+	Now      func() time.Time         // cluster time, for hybrid timestamps
 	Throttle pacing.Throttle          // makes all background work yield to client requests
 
 	Interval      time.Duration // between exchanges with the same peer; default 10 s

@@ -218,5 +218,5 @@ func parseCredentials(header string) (name, password string, ok bool) {
 
 // hasExpired reports whether an expiry time has passed. The zero time never does.
 func (s *Server) hasExpired(expires time.Time) bool {
-	return !expires.IsZero() && !s.config.Now().Before(expires)
+	return !expires.IsZero() && !s.config.CredentialTime().Before(expires)
 }

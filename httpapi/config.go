@@ -77,6 +77,9 @@ type Config struct {
 	Version string           // of the build
 	NodeID  string           // unique in the cluster; "" generates one
 
+	// CredentialTime decides whether passwords and signatures have expired; nil uses Now.
+	CredentialTime func() time.Time
+
 	// IsProvisioning reports whether a bucket is about to be created, so that requests for its keys must
 	// be refused. It may be nil.
 	IsProvisioning func(bucket string) bool
@@ -147,6 +150,9 @@ func (c *Config) setDefaults() {
 	}
 	if c.Now == nil {
 		c.Now = time.Now
+	}
+	if c.CredentialTime == nil {
+		c.CredentialTime = c.Now
 	}
 	if c.Nodes == nil {
 		c.Nodes = func() []rpc.Node { return nil }

@@ -110,7 +110,7 @@ func (x *serverCall) authenticateWithBody(limit int64) error {
 // authenticateSigned verifies a Signature Version 4. An unknown access key is rejected before the body
 // is read.
 func (x *serverCall) authenticateSigned(limit int64) error {
-	signature, err := sigv4.Parse(x.Request, x.Now())
+	signature, err := sigv4.Parse(x.Request, x.server.config.CredentialTime())
 	if err != nil {
 		return signatureError(err)
 	}

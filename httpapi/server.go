@@ -178,6 +178,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		EncryptedDisks: config.EncryptedDisks,
 	})
 	s.ops = ops.New(ops.Config{
+		Now:     config.Now,
 		Node:    config.Node,
 		Ring:    config.Ring,
 		History: config.History,

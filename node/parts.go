@@ -415,6 +415,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		NodeID:               fmt.Sprint(in.store.NodeID()),
 		Logger:               in.log,
 		Now:                  in.clock.Now,
+		CredentialTime:       in.clock.ConfirmedOrOwn,
 		Ring:                 in.topology,
 		Memory:               inFlight,
 		History:              in.history,

@@ -125,6 +125,21 @@ func TestClocksWithoutMajority(t *testing.T) {
 	}
 }
 
+// After a suspension, the wall clocks are right, and the monotonic ones are behind.
+func TestWritesJustAfterASuspensionKeepTheirTTL(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "wait 2500ms", "clock n1 +2h", "clock n2 +2h", "clock n3 +2h"}, func(_ *testing.T, a *apiTest) {
+		a.want("put n1 k v ttl=1h", "ok")
+		a.do("wait 5s")
+		a.want("get n2 k", "v")
+	})
+}
+
+func TestSlowClockOfAPeerRevivesNoCredentials(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "drain n1 n2 n3", "clock n3 -2h", "start n1 n3", "wait 5s"}, func(t *testing.T, a *apiTest) {
+		assert.Zero(t, time.Until(a.s.hosts[0].running().clock.ConfirmedOrOwn()))
+	})
+}
+
 func TestDelaysAreNotMistakenForWrongClocks(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
 		for _, fault := range []string{"slow n3 1900ms", "slow n3 6s", "pause n3", "isolate n3"} {

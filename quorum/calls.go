@@ -22,7 +22,7 @@ type replicaResult struct {
 	err      error
 	fallback ring.NodeID // the fallback replica that was asked in its place, or ""
 	ownerErr error       // why a fallback replica was asked
-	clock    uint64      // reads: its wall clock when it responded
+	clock    uint64      // reads: its cluster time when it responded
 
 	freshness message.Freshness // reads: whether it is catching up
 }

@@ -89,8 +89,9 @@ type Config struct {
 	// Now returns the cluster time, for timestamps, expiry and WriteOptions.StartBy. The default is time.Now.
 	Now func() time.Time
 
-	// AwaitClock waits briefly if Now has not been compared with other clocks yet. It may be nil.
-	AwaitClock func()
+	// AwaitClock waits briefly if Now has not been compared with other clocks yet, and reports whether it
+	// has been. It may be nil.
+	AwaitClock func() bool
 
 	// ExtendTTL adds to the TTL of a new value how far Now may be behind. It may be nil.
 	ExtendTTL func(time.Duration) time.Duration
@@ -129,7 +130,7 @@ func (c *Config) validate() error {
 		c.Now = time.Now
 	}
 	if c.AwaitClock == nil {
-		c.AwaitClock = func() {}
+		c.AwaitClock = func() bool { return true }
 	}
 	if c.ExtendTTL == nil {
 		c.ExtendTTL = func(ttl time.Duration) time.Duration { return ttl }

@@ -74,7 +74,7 @@ type Config struct {
 	// because its other owners have reported those writes. It may be nil.
 	OnChange func(bucket, name string)
 
-	// Now is the wall clock that decides when values expire. The default is time.Now.
+	// Now is the cluster time that decides when values expire. The default is time.Now.
 	Now func() time.Time
 
 	// SlowScan is the delay beyond which the first entries of a scanned index range are cached. The

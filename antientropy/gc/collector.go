@@ -79,7 +79,7 @@ type Config struct {
 
 	NodeName func(ring.NodeID) string // display name for logs and errors
 	Throttle pacing.Throttle
-	Now      func() time.Time // wall clock, for hybrid timestamps
+	Now      func() time.Time // cluster time, for hybrid timestamps
 	Interval time.Duration    // between rounds for the same partition
 	Disabled bool             // keep tombstones forever
 
@@ -88,7 +88,7 @@ type Config struct {
 	NoExchange bool
 }
 
-// nowNanos returns the wall clock in the unit of version timestamps: Unix nanoseconds.
+// nowNanos returns the cluster time in the unit of version timestamps: Unix nanoseconds.
 func (c *Config) nowNanos() uint64 { return uint64(max(c.Now().UnixNano(), 0)) }
 
 // Collector runs garbage collection on one node. It coordinates the rounds of the groups whose first

@@ -117,8 +117,8 @@ func (inv *inventory) neededFiles() map[string]File {
 
 // lastNumber returns the highest number that a manifest may have had. It is at least the current time in
 // seconds, so that the next backups also follow lost ones that are put back later.
-func (inv *inventory) lastNumber() int64 {
-	last := max(inv.fence.number, time.Now().Unix())
+func (inv *inventory) lastNumber(now time.Time) int64 {
+	last := max(inv.fence.number, now.Unix())
 	for _, entry := range slices.Concat(inv.catalog, inv.lost) {
 		last = max(last, entry.Number)
 	}
@@ -135,8 +135,8 @@ func (inv *inventory) previousBackupTime() time.Time {
 }
 
 // nextFence returns a fence that knows the manifests in the catalog, and the lost ones.
-func (inv *inventory) nextFence() fence {
-	next := fence{number: inv.lastNumber(), known: map[string]bool{}}
+func (inv *inventory) nextFence(now time.Time) fence {
+	next := fence{number: inv.lastNumber(now), known: map[string]bool{}}
 	for _, entry := range slices.Concat(inv.catalog, inv.lost) {
 		next.known[entry.path] = !entry.isLate()
 	}

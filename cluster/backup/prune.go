@@ -327,7 +327,7 @@ func (l *Location) removeDataFiles(ctx context.Context, files []store.File) erro
 	if len(files) == 0 {
 		return nil
 	}
-	next := l.inventory.nextFence()
+	next := l.inventory.nextFence(l.options.Now())
 	if l.hasLeftovers {
 		next.number++ // the run that left them may yet publish a manifest with this number
 	}

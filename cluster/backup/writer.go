@@ -115,7 +115,7 @@ func (l *Location) NewWriter(ctx context.Context, recipients Recipients) (*Write
 			Cluster:   l.lineage.Cluster,
 			Epoch:     l.lineage.Epoch,
 			Mark:      l.claimed,
-			Number:    l.inventory.lastNumber() + 1,
+			Number:    l.inventory.lastNumber(l.options.Now()) + 1,
 			Began:     l.options.Now().UTC(),
 			Buckets:   map[string]api.Bucket{},
 			Encrypted: recipients.Encrypts(),

@@ -92,22 +92,35 @@ func (c *Clock) ExtendTTL(ttl time.Duration) time.Duration {
 	if ttl == 0 {
 		return 0
 	}
-	return ttl + min(c.state.Load().mayBeBehind, maxExtension)
+	return ttl + min(c.state.Load().maxLag, maxExtension)
 }
 
 // IsCompared is false while Now rests on this node's clock alone, although the ring may have other
 // members. Background work must not delete expired data until it is true, which it then remains.
 func (c *Clock) IsCompared() bool { return c.state.Load().compared }
 
-// Await makes the first comparison, unless there has been one. It gives up after awaitTimeout,
-// because a node that is cut off must still serve what it can.
-func (c *Clock) Await() {
-	if c.IsCompared() {
-		return
+// ConfirmedOrOwn returns the cluster time if a majority has confirmed it, and otherwise this machine's.
+// It is for credentials, which the slow clock of another node must not revive.
+func (c *Clock) ConfirmedOrOwn() time.Time {
+	if c.state.Load().confirmed {
+		return c.Now()
+	}
+	return c.wall()
+}
+
+// Await compares the clocks if it has never done so, or if the wall clock has jumped since: the machine may
+// have been suspended, which stops the monotonic clock. It gives up after awaitTimeout, because a node that
+// is cut off must still serve what it can. It returns IsCompared.
+func (c *Clock) Await() bool {
+	s := c.state.Load()
+	hasJumped := c.readOwn().offsetFrom(s.ownWall).Abs() > tolerance
+	if s.compared && !hasJumped {
+		return true
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), awaitTimeout)
 	defer cancel()
 	c.compare(ctx)
+	return c.IsCompared()
 }
 
 // Run keeps the cluster time current until ctx ends. While all is well, it calls one peer per second.

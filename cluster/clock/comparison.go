@@ -15,10 +15,11 @@ const (
 // state is what a node has concluded from its comparisons. It is immutable once published.
 type state struct {
 	Status
-	base        time.Time     // the cluster time at Clock.origin
-	mayBeBehind time.Duration // by how much, if it is unknown which clock is right
-	compared    bool          // base is confirmed, or takes at least two clocks into account
-	confirmed   bool          // base comes from a majority
+	base      time.Time     // the cluster time at Clock.origin
+	ownWall   time.Time     // the reading of this node in the last comparison
+	maxLag    time.Duration // how far base may be behind, if it is unknown which clock is right
+	compared  bool          // base is confirmed, or takes at least two clocks into account
+	confirmed bool          // base comes from a majority
 }
 
 // reading bounds what a clock would have shown at Clock.origin. That makes readings from different
@@ -109,6 +110,7 @@ func (c *comparison) nextState(s state) state {
 	default:
 		s.NoMajority = false
 	}
+	s.ownWall = c.own.earliest
 	s.Offset = c.own.offsetFrom(s.base)
 	s.Outlier = hasMajority && s.Offset.Abs() > outlierOffset
 	return s
@@ -137,7 +139,7 @@ func (c *comparison) stateWithoutMajority(s state) state {
 	// Even a confirmed time can be behind, because the monotonic clock of a suspended machine stops.
 	for _, candidate := range candidates {
 		if ahead := candidate.offsetFrom(next.base); ahead > tolerance {
-			next.mayBeBehind = max(next.mayBeBehind, ahead)
+			next.maxLag = max(next.maxLag, ahead)
 		}
 	}
 	return next

@@ -37,7 +37,7 @@ func TestFirstComparison(t *testing.T) {
 		},
 		"two nodes disagree": {
 			comparison{own: off(time.Hour), peers: []peerReading{correct}, members: 2, isMember: true},
-			state{Status: Status{Offset: time.Hour, NoMajority: true}, base: right, mayBeBehind: time.Hour, compared: true},
+			state{Status: Status{Offset: time.Hour, NoMajority: true}, base: right, maxLag: time.Hour, compared: true},
 		},
 		"a peer has a confirmed time": {
 			comparison{own: off(-time.Hour), peers: []peerReading{{wall: off(0), confirmed: new(off(0))}}, members: 2, isMember: true},

@@ -50,8 +50,7 @@ func deleteMarker(version vclock.Sibling) vclock.Sibling {
 // valuesToSave returns the values that a read of the object would return. The others are discarded,
 // so it fails while only this node's clock would decide what has expired.
 func (p *Purger) valuesToSave(object vclock.Object) ([]vclock.Sibling, error) {
-	p.config.Clock.Await()
-	if !p.config.Clock.IsCompared() {
+	if !p.config.Clock.Await() {
 		return nil, errors.New("cannot compare clocks to tell which values have expired: check the connections to the other nodes")
 	}
 	versions := slices.Clone(p.config.Coordinator.VisibleObject(object).Siblings)

@@ -142,7 +142,7 @@ func (noObserver) RecordHTTPPanic() {}
 
 // newNode returns the swapper of another node.
 func (c *counterRegister) newNode(name string) *swapper {
-	return newSwapper(&Config{Coordinator: c, Observer: noObserver{}, Logger: slog.New(slog.DiscardHandler), ClientName: name, MaxValue: item.MaxSize})
+	return newSwapper(&Config{Now: time.Now, Coordinator: c, Observer: noObserver{}, Logger: slog.New(slog.DiscardHandler), ClientName: name, MaxValue: item.MaxSize})
 }
 
 // increment adds 1 to the counter if a condition holds, which may be "".

@@ -72,7 +72,7 @@ func (s *Service) RecordBackup(ctx context.Context, in RecordBackupInput) (api.L
 		err := s.config.Ring.ChangePart(ctx, ring.LastBackup, func(current []byte) ([]byte, error) {
 			latest = decodeBackupTime(current)
 			// A time in the future was recorded by a node with a wrong clock.
-			if latest != nil && !in.ended.After(*latest) && time.Until(*latest) <= time.Minute {
+			if latest != nil && !in.ended.After(*latest) && latest.Sub(s.config.Now()) <= time.Minute {
 				return nil, errLaterBackup
 			}
 			latest = in.ended

@@ -111,6 +111,7 @@ type Config struct {
 	Node    Node
 	Ring    RingControl
 	History History
+	Now     func() time.Time // the cluster time
 
 	// Users returns the decoded users of a layout.
 	Users func(layout *ring.Layout) *auth.List

@@ -32,7 +32,7 @@ func decodedPathValue(r *http.Request, placeholder string) string {
 // WhoAmI responds with the user of the request. Without credentials, the name is empty and the grants
 // are those of anonymous clients.
 func WhoAmI(c *call.Call) error {
-	return c.Response.SendJSON(http.StatusOK, formatUser(c.User))
+	return c.Response.SendJSON(http.StatusOK, formatUser(c.User, c.Now()))
 }
 
 // ListUsersQuery holds the parameters of Service.ListUsers.
@@ -55,7 +55,7 @@ func (s *Service) ListUsers(c *call.Call, query ListUsersQuery) error {
 	}
 	users := []api.User{}
 	for _, user := range s.config.Users(s.config.Node.Layout()).Users() {
-		formatted := formatUser(&user)
+		formatted := formatUser(&user, s.config.Now())
 		if query.withHashes {
 			formatted.PasswordHash = user.PasswordHash()
 		}
@@ -84,7 +84,7 @@ func (s *Service) GetUser(_ context.Context, in UserInput) (api.User, error) {
 	if !exists {
 		return api.User{}, userNotFound(in.name)
 	}
-	return formatUser(&user), nil
+	return formatUser(&user, s.config.Now()), nil
 }
 
 // GrantsInput is the input of Service.AddUser and Service.SetGrants.
@@ -218,7 +218,7 @@ func (s *Service) RemoveUser(ctx context.Context, in UserInput) (api.User, error
 		return api.User{}, err
 	}
 
-	response := formatUser(&removed)
+	response := formatUser(&removed, s.config.Now())
 	response.Unreachable = s.awaitPropagation(ctx)
 	return response, nil
 }
@@ -249,7 +249,7 @@ func (s *Service) updateUser(ctx context.Context, name string, update userUpdate
 		return api.User{}, err
 	}
 
-	response := formatUser(&updated)
+	response := formatUser(&updated, s.config.Now())
 	response.Password = password
 	if password != "" && name != auth.AdminName { // admin has no access key
 		response.AccessKey, err = auth.AccessKey(name, password)
@@ -277,7 +277,7 @@ func (s *Service) updateUserList(ctx context.Context, update func(*auth.List) (*
 }
 
 // formatUser converts a user, without credentials, to the API's type.
-func formatUser(user *auth.User) api.User {
+func formatUser(user *auth.User, now time.Time) api.User {
 	formatted := api.User{Name: user.Name, Grants: []string{}}
 	for _, grant := range user.Grants {
 		formatted.Grants = append(formatted.Grants, grant.String())
@@ -285,7 +285,7 @@ func formatUser(user *auth.User) api.User {
 	if !user.Expires.IsZero() {
 		formatted.Expires = &user.Expires
 	}
-	if !user.OldPasswordExpires.IsZero() && time.Now().Before(user.OldPasswordExpires) {
+	if !user.OldPasswordExpires.IsZero() && now.Before(user.OldPasswordExpires) {
 		formatted.OldPasswordUntil = &user.OldPasswordExpires
 	}
 	return formatted

@@ -18,7 +18,7 @@ type ReadResult struct {
 	// time that the replica does not hold has been deleted everywhere and garbage collected.
 	StableTimestamp uint64
 
-	// Time is the replica's wall clock, in nanoseconds since 1970.
+	// Time is the replica's cluster time, in nanoseconds since 1970.
 	Time uint64
 
 	// Dirty means that the object may not be on disk yet, so a power loss could undo it.

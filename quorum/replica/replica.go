@@ -28,7 +28,7 @@ type Config struct {
 	// OutOfService reports whether the cluster continues without this node; nil means never.
 	OutOfService func() bool
 
-	// Now returns the wall clock.
+	// Now returns the cluster time.
 	Now func() time.Time
 
 	// PromisesFrom returns the first ring version for which this node remembers its Paxos promises.
