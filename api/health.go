@@ -52,21 +52,22 @@ const (
 
 // The causes of impairments.
 const (
-	CauseAbstaining   = "abstaining"         // the node may have forgotten votes
-	CauseClock        = "clock"              // its clock is far from that of the majority
-	CauseDiskFailed   = "disk_failed"        // its disk returns errors
-	CauseDiskFull     = "disk_full"          // its free space is below the reserve
-	CauseDiskStalled  = "disk_stalled"       // its disk does not respond
-	CauseIsolated     = "isolated"           // it reaches too few members of its region
-	CauseNotMember    = "not_member"         // it is joining, or outside the ring
-	CauseOutOfService = "out_of_service"     // it refuses requests for another reason, such as being fenced
-	CausePacketLoss   = "large_packets_lost" // only small packets reach it, or leave it
-	CauseProvisioning = "provisioning"       // it is creating the declared buckets and users
-	CauseRecovering   = "recovering"         // it may have lost data, and has not synced since
-	CauseStarting     = "starting"           // it has no ring yet, or is looking for the other members
-	CauseStopping     = "stopping"           // it is shutting down
-	CauseUnreachable  = "unreachable"        // other nodes cannot connect to it
-	CauseUnresponsive = "unresponsive"       // it did not report its state in time
+	CauseAbstaining       = "abstaining"         // the node may have forgotten votes
+	CauseClock            = "clock"              // its clock is far from that of the majority
+	CauseDiskFailed       = "disk_failed"        // its disk returns errors
+	CauseDiskFull         = "disk_full"          // its free space is below the reserve
+	CauseDiskStalled      = "disk_stalled"       // its disk does not respond
+	CauseIsolated         = "isolated"           // it reaches too few members of its region
+	CauseLinkUnchecked    = "link_unchecked"     // a peer has not checked the MTU of the link to it yet
+	CauseNotMember        = "not_member"         // it is joining, or outside the ring
+	CauseOutOfService     = "out_of_service"     // it refuses requests for another reason, such as being fenced
+	CauseLargePacketsLost = "large_packets_lost" // only small packets reach it, or leave it
+	CauseProvisioning     = "provisioning"       // it is creating the declared buckets and users
+	CauseRecovering       = "recovering"         // it may have lost data, and has not synced since
+	CauseStarting         = "starting"           // it has no ring yet, or is looking for the other members
+	CauseStopping         = "stopping"           // it is shutting down
+	CauseUnreachable      = "unreachable"        // other nodes cannot connect to it
+	CauseUnresponsive     = "unresponsive"       // it did not report its state in time
 )
 
 // Warning is a problem that needs an operator's attention. It is listed until its cause is gone.

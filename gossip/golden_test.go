@@ -30,6 +30,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("flag wants-to-join", flagWantsToJoin),
 		golden.Constant("flag has-data", flagHasData),
 		golden.Constant("flag out-of-service", flagOutOfService),
+		golden.Constant("flag disk-failed", flagDiskFailed),
 		golden.Exact("layout notice", stamp, stamp.encode(stampNotice), readStamp),
 		golden.Exact("layout query", stamp, stamp.encode(stampQuery), readStamp),
 		golden.JSON("ring summary", ringSummary{

@@ -16,7 +16,7 @@ import (
 	"github.com/rondodb/rondo/storage"
 )
 
-// This file is the only list of what can keep a node from working. Readiness, the health summary,
+// This file lists what can keep a node from working. Readiness, the health summary,
 // safe-to-stop, the console and the alerts are all derived from it; see docs/design/health.md.
 
 // impairmentList collects the impairments of one node, with one entry for each cause.
@@ -103,7 +103,7 @@ func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.
 	}
 	if layout == nil {
 		_, why := in.members.Ready()
-		list.add(api.CauseStarting, why, append(health.ReplicaRoles(), api.AffectsClients)...)
+		list.add(api.CauseStarting, why, append(health.AllQuorums(), api.AffectsClients)...)
 		return
 	}
 	select {
@@ -114,13 +114,15 @@ func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.
 
 	ok, why := in.members.Membership.Ready()
 	switch {
-	case ok:
+	case ok, in.draining.Load():
 	case in.members.IsServingMember():
 		list.add(api.CauseIsolated, why, api.AffectsClients)
 	case !layout.IsMember(in.store.NodeID()):
 		list.add(api.CauseNotMember, why, api.AffectsClients)
+	case in.members.IsCheckingEpoch() && !in.OutOfService():
+		list.add(api.CauseStarting, why, append(health.AllQuorums(), api.AffectsClients)...)
 	default:
-		list.add(api.CauseOutOfService, why, append(health.ReplicaRoles(), api.AffectsClients)...)
+		list.add(api.CauseOutOfService, why, append(health.AllQuorums(), api.AffectsClients)...)
 	}
 }
 
@@ -193,19 +195,19 @@ func (in *instance) observedImpairments() (observed []api.Impairment) {
 			NodeID:  string(n.ID),
 			SeenBy:  []string{in.nodeName(in.store.NodeID())},
 			Cause:   api.CauseUnreachable,
-			Affects: health.ReplicaRoles(),
+			Affects: health.AllQuorums(),
 			Message: "it cannot be reached; if it is running, check the network in both directions",
 		}
 		switch {
 		case n.Health == gossip.Alive:
 			// A restart may have moved either node to a host with a wrong MTU.
-			impairment.Cause = api.CauseStarting
+			impairment.Cause = api.CauseLinkUnchecked
 			impairment.Message = "the link to it has not been checked yet"
 		case n.DiskFailed:
 			impairment.Cause = api.CauseDiskFailed
 			impairment.Message = "it went offline after a disk error, and returns once it can open its store; see its log" + diskAdvice
 		case n.LosesLargePackets:
-			impairment.Cause = api.CausePacketLoss
+			impairment.Cause = api.CauseLargePacketsLost
 			impairment.Message = "only small requests can succeed; check the MTU of the network interfaces and tunnels between the nodes"
 		}
 		observed = append(observed, impairment)

@@ -56,6 +56,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	// These have no samples in a small, healthy cluster.
 	quiet := map[string]bool{
+		"rondo_impaired":             true,
 		"rondo_leveldb_level_bytes":  true,
 		"rondo_leveldb_level_tables": true, "rondo_http_certificate_expiry_seconds": true,
 		"rondo_auto_removal_seconds": true, "rondo_lagging_peer_seconds": true,

@@ -165,7 +165,7 @@ func TestDownMeansTheSameEverywhere(t *testing.T) {
 				assert.True(t, cluster.Members[1].IsDown())
 				assert.Equal(t, 2, cluster.Regions[0].Alive)
 				a.wantPage("n1", "/metrics", `rondo_members{health="alive",state="member"} 2`)
-				assert.Contains(t, a.call("n1", http.MethodGet, "cluster/safe-to-stop?node=n3", "").Body, "1 of 3 members would be up")
+				assert.Contains(t, a.call("n1", http.MethodGet, "cluster/safe-to-stop?node=n3", "").Body, "1 of 3 members could vote")
 				assert.GreaterOrEqual(t, a.call("n1", http.MethodPut, "kv/orders/2?w=all", "1").Status, 500)
 				a.ok("n1", http.MethodPut, "kv/orders/3", "1")
 			})

@@ -23,7 +23,7 @@ var _ httpapi.Node = (*instance)(nil)
 // Ready reports whether the node is in the ring and can serve, and if not, why.
 func (in *instance) Ready() (bool, string) {
 	impairments := in.impairments()
-	first := slices.IndexFunc(impairments, health.AffectsClients)
+	first := slices.IndexFunc(impairments, health.MakesNotReady)
 	if first < 0 {
 		return true, ""
 	}
@@ -40,7 +40,7 @@ func (in *instance) Ready() (bool, string) {
 func (in *instance) ReadyWithoutQuorum() bool {
 	tolerated := []string{api.CauseIsolated, api.CauseRecovering, api.CauseProvisioning, api.CauseClock}
 	return !slices.ContainsFunc(in.impairments(), func(impairment api.Impairment) bool {
-		return health.AffectsClients(impairment) && !slices.Contains(tolerated, impairment.Cause)
+		return health.MakesNotReady(impairment) && !slices.Contains(tolerated, impairment.Cause)
 	})
 }
 

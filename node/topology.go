@@ -222,7 +222,8 @@ func (m *members) Layout() *ring.Layout {
 	return l
 }
 
-// Ready reports whether this node is in the ring and its store works, and if not, why.
+// Ready reports whether this node is in the ring and its store works, and if not, why. It is for the
+// components below the API; instance.Ready decides about clients.
 func (m *members) Ready() (bool, string) {
 	if m.Layout() == nil {
 		if err := m.failure.Load(); err != nil {

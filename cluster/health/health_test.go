@@ -264,7 +264,7 @@ func TestNoAdviceToStartAMemberThatIsBeingRemoved(t *testing.T) {
 
 func TestReportsDecideTheSummary(t *testing.T) {
 	misses := func(observer, node string) api.Impairment {
-		impairment := impaired(node, api.CauseUnreachable, ReplicaRoles()...)
+		impairment := impaired(node, api.CauseUnreachable, AllQuorums()...)
 		impairment.SeenBy = []string{observer}
 		return impairment
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/rondodb/rondo/api"
 )
 
-// ReplicaRoles returns the api.Impairment.Affects of a node that counts in no quorum.
-func ReplicaRoles() []string {
+// AllQuorums returns the api.Impairment.Affects of a node that counts in no quorum.
+func AllQuorums() []string {
 	return []string{api.AffectsReads, api.AffectsWrites, api.AffectsLinearizable, api.AffectsChanges}
 }
 
@@ -24,8 +24,8 @@ func Excludes(impairment *api.Impairment, kind string, partition, n int) bool {
 	return isListed || impairment.Partitions == nil
 }
 
-// AffectsClients reports whether an impairment makes its node not ready.
-func AffectsClients(impairment api.Impairment) bool {
+// MakesNotReady reports whether an impairment makes its node not ready.
+func MakesNotReady(impairment api.Impairment) bool {
 	return slices.Contains(impairment.Affects, api.AffectsClients)
 }
 
@@ -54,7 +54,7 @@ func Impairments(cluster *api.Cluster, self string, reports []Report) []api.Impa
 			byNode[member.ID] = append(byNode[member.ID], api.Impairment{
 				NodeID:  member.ID,
 				Cause:   api.CauseUnresponsive,
-				Affects: ReplicaRoles(),
+				Affects: AllQuorums(),
 				Message: "the node did not report its state in time: if this lasts, check its load and its network",
 			})
 		}
@@ -72,11 +72,11 @@ func Impairments(cluster *api.Cluster, self string, reports []Report) []api.Impa
 // gets only forwarded writes, and declines those for which it lacks a quorum. But it does try links that
 // lose large packets.
 func coordinatesRequests(cluster *api.Cluster, report Report) bool {
-	if !slices.ContainsFunc(report.Impairments, AffectsClients) {
+	if !slices.ContainsFunc(report.Impairments, MakesNotReady) {
 		return true
 	}
 	isUp := slices.ContainsFunc(cluster.Members, func(m api.Member) bool { return m.ID == report.ID && !m.IsDown() })
-	return isUp && len(nodesWith(report.Observed, api.CausePacketLoss)) > 0
+	return isUp && len(nodesWith(report.Observed, api.CauseLargePacketsLost)) > 0
 }
 
 // addObservation adds to the impairments of one node, and merges what several peers have observed.
@@ -95,26 +95,27 @@ func addObservation(impairments []api.Impairment, observed api.Impairment) []api
 func needsAttention(member api.Member, impairment api.Impairment) bool {
 	switch impairment.Cause {
 	case api.CauseStarting, api.CauseProvisioning, api.CauseNotMember:
-		hasNoRing := impairment.SeenBy == nil && slices.Contains(impairment.Affects, api.AffectsReads)
-		return hasNoRing && member.State != "joining"
+		return member.State != "joining" && slices.Contains(impairment.Affects, api.AffectsReads)
+	case api.CauseLinkUnchecked:
+		return false
 	case api.CauseUnreachable:
 		return member.Health != api.MemberDead
 	}
 	coversDefaultN := impairment.Partitions == nil || len(impairment.Partitions[api.DefaultReplicas]) > 0
-	return coversDefaultN || AffectsClients(impairment)
+	return coversDefaultN || MakesNotReady(impairment)
 }
 
 // causeTexts has the wording of a cause for one node and for several. It decides nothing: a cause that is
 // missing here is reported by its code.
 var causeTexts = map[string]struct{ one, several string }{
-	api.CauseAbstaining:   {"%s cannot vote yet", "%s cannot vote yet"},
-	api.CauseClock:        {"the clock of %s is wrong", "the clocks of %s are wrong"},
-	api.CauseDiskFailed:   {"the disk of %s is failing", "the disks of %s are failing"},
-	api.CauseDiskFull:     {"the disk of %s is full", "the disks of %s are full"},
-	api.CauseDiskStalled:  {"the disk of %s is stalled", "the disks of %s are stalled"},
-	api.CausePacketLoss:   {"large packets to or from %s are lost", "large packets to or from %s are lost"},
-	api.CauseUnreachable:  {"some nodes cannot reach %s", "some nodes cannot reach %s"},
-	api.CauseUnresponsive: {"%s does not respond", "%s do not respond"},
+	api.CauseAbstaining:       {"%s cannot vote yet", "%s cannot vote yet"},
+	api.CauseClock:            {"the clock of %s is wrong", "the clocks of %s are wrong"},
+	api.CauseDiskFailed:       {"the disk of %s is failing", "the disks of %s are failing"},
+	api.CauseDiskFull:         {"the disk of %s is full", "the disks of %s are full"},
+	api.CauseDiskStalled:      {"the disk of %s is stalled", "the disks of %s are stalled"},
+	api.CauseLargePacketsLost: {"large packets to or from %s are lost", "large packets to or from %s are lost"},
+	api.CauseUnreachable:      {"some nodes cannot reach %s", "some nodes cannot reach %s"},
+	api.CauseUnresponsive:     {"%s does not respond", "%s do not respond"},
 }
 
 // describeImpairments returns one phrase for each cause, and sentences with the details of its first node.

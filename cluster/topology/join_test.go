@@ -434,7 +434,7 @@ func TestSafeToStop(t *testing.T) {
 		w.settle()
 		ask("n2", "without n2, ")
 		ask("n2", "(n=3) would have 1 of 3 owners available, and a quorum needs 2")
-		ask("n2", "2 of 4 members would be up, and changes of the ring, buckets and users need 3")
+		ask("n2", "2 of 4 members could vote, and changes of the ring, buckets and users need 3")
 		w.host(3).start(false)
 		w.settle()
 		w.with(func() { w.host(5).noFill = true })

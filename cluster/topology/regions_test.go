@@ -94,7 +94,7 @@ func TestPlanNamesBucketsThatBecomeSlow(t *testing.T) {
 
 // Four of six owners would be left, but local requests need two of three.
 func TestSafeToStopCountsInEachRegion(t *testing.T) {
-	s := regionSituation(t, api.RolePrimary, 4)
+	s := &stopPlanner{planner: *regionSituation(t, api.RolePrimary, 4)}
 	reasons := s.describeQuorumRisks(testID(5))
 	require.Len(t, reasons, 1, "n5")
 	assert.Contains(t, reasons[0], "1 of 3 owners in region us", "n5")

@@ -68,7 +68,7 @@ func (s *stopPlanner) collectImpairments(stopping ring.NodeID, responses map[rin
 		}
 		for _, impairment := range responses[member.ID].Impairments {
 			if impairment.Cause == api.CauseStopping {
-				impairment.Affects = health.ReplicaRoles() // it still counts, but not for long
+				impairment.Affects = health.AllQuorums() // it still counts, but not for long
 			}
 			id := ring.NodeID(impairment.NodeID)
 			isKnown := slices.ContainsFunc(s.impairments[id], func(known api.Impairment) bool {
@@ -116,7 +116,7 @@ func (s *stopPlanner) describeMajorityRisk(stopping ring.NodeID) string {
 	if !s.layout.IsVoter(stopping) || up > len(voters)/2 {
 		return ""
 	}
-	return fmt.Sprintf("without %s, %d of %s would be up, and changes of the ring, buckets and users need %d", s.name(stopping), up, humanize.Plural(len(voters), voterNoun(s.layout)), len(voters)/2+1)
+	return fmt.Sprintf("without %s, %d of %s could vote, and changes of the ring, buckets and users need %d", s.name(stopping), up, humanize.Plural(len(voters), voterNoun(s.layout)), len(voters)/2+1)
 }
 
 // describeQuorumRisks describes the partitions that would lose a quorum if a node stopped: the one

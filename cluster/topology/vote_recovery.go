@@ -174,7 +174,7 @@ func (m *Manager) UnresolvedDataLossID() string {
 // IsAbstaining reports whether a loss of data keeps this member from voting on the successor of a layout.
 // It never blocks.
 func (m *Manager) IsAbstaining(l *ring.Layout) bool {
-	abstains := m.votes.mayHaveLostVotes.Load() || m.votes.abstainThrough.Load() > l.Revision()
+	abstains := m.votes.mayHaveLostVoteOn(l.Revision()+1) || m.votes.abstainThrough.Load() > l.Revision()
 	return abstains && l.IsVoter(m.self)
 }
 

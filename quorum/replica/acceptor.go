@@ -73,7 +73,7 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 // ErrAbstaining is the error of CheckBallot.
 var ErrAbstaining = message.NewRefusal("this replica may have lost its promises, and accepts no ballot until the next ring version")
 
-// CheckCanVote is like CheckReadable, for the ballots of a ring.
+// CheckCanVote is CheckBallot for the current ballots of a ring. The node reports it as an impairment.
 func (r *Replica) CheckCanVote(layout *ring.Layout) error {
 	return r.CheckBallot(register.FirstBallot(layout.Version()))
 }

@@ -115,10 +115,10 @@ func TestGrayLostLargePackets(t *testing.T) {
 	g.keepWriting()
 
 	n.loseLargePackets(g.victim)
-	health := g.awaitHealth("degraded", impaired(api.CausePacketLoss, "n3"))
+	health := g.awaitHealth("degraded", impaired(api.CauseLargePacketsLost, "n3"))
 	for _, impairment := range health.Impairments {
 		assert.Equal(t, "n3", impairment.Node)
-		if impairment.Cause == api.CausePacketLoss {
+		if impairment.Cause == api.CauseLargePacketsLost {
 			assert.Contains(t, impairment.Message, "MTU")
 		}
 	}
