@@ -195,7 +195,8 @@ func (r *grayRun) awaitDetection(withTraffic bool) {
 	r.s.onClose = append(r.s.onClose, traffic.Wait)
 }
 
-// checkHealth sends requests if any node promises quorums.
+// checkHealth sends requests if any node promises quorums. It cannot speak for the clients of the nodes
+// that it reports as down.
 func (r *grayRun) checkHealth() {
 	for _, node := range r.shuffledNodes() {
 		response := r.call(node, http.MethodGet, "cluster/health", "")
@@ -206,7 +207,7 @@ func (r *grayRun) checkHealth() {
 		summary := decodeResponse[api.ClusterHealth](r.t, response)
 		r.t.Logf("%s: %s", node, summary.Message)
 		if summary.Status != health.Unavailable {
-			r.wantRequestsToSucceed("health has promised quorums")
+			r.wantRequestsToSucceed("health has promised quorums", summary.Down...)
 			if len(summary.Warnings) == 0 { // as when half of the clocks are wrong
 				require.NotEqual(r.t, health.Healthy, summary.Status, "the status during a fault")
 			}
@@ -244,10 +245,10 @@ func (r *grayRun) stopAtFirstYes(asked, node string, limit time.Duration) bool {
 }
 
 // balancedNodes returns the nodes to which the supplied load balancers would send requests.
-func (r *grayRun) balancedNodes() []string {
+func (r *grayRun) balancedNodes(except []string) []string {
 	for _, path := range []string{"/readyz", "/readyz?quorum=false"} {
 		nodes := slices.DeleteFunc(r.s.namesOfRunning(), func(node string) bool {
-			return r.callPath(node, http.MethodGet, path, "").Status != http.StatusOK
+			return slices.Contains(except, node) || r.callPath(node, http.MethodGet, path, "").Status != http.StatusOK
 		})
 		if len(nodes) > 0 {
 			return nodes
@@ -267,9 +268,9 @@ func (s *simulation) namesOfRunning() (names []string) {
 
 // wantRequestsToSucceed writes and reads in each type of bucket, through each node that would get requests.
 // No request is retried.
-func (r *grayRun) wantRequestsToSucceed(because string) {
+func (r *grayRun) wantRequestsToSucceed(because string, except ...string) {
 	r.t.Helper()
-	nodes := r.balancedNodes()
+	nodes := r.balancedNodes(except)
 	require.NotEmpty(r.t, nodes, "ready nodes, although %s", because)
 	for _, node := range nodes {
 		for _, bucket := range grayBuckets {

@@ -182,7 +182,9 @@ func (c *Clock) compare(ctx context.Context) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.state.Store(new(votes.nextState(*c.state.Load())))
+	next := votes.nextState(*c.state.Load())
+	next.ownWall = votes.own.earliest
+	c.state.Store(&next)
 }
 
 func (c *Clock) reachablePeers(layout *ring.Layout) (peers []ring.NodeID) {

@@ -110,7 +110,6 @@ func (c *comparison) nextState(s state) state {
 	default:
 		s.NoMajority = false
 	}
-	s.ownWall = c.own.earliest
 	s.Offset = c.own.offsetFrom(s.base)
 	s.Outlier = hasMajority && s.Offset.Abs() > outlierOffset
 	return s
