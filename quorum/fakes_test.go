@@ -146,6 +146,7 @@ func (l *eventLog) Event(name Event, n int) {
 	defer l.mu.Unlock()
 	l.events[name] += n
 }
+
 func (l *eventLog) count(name Event) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
