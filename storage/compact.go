@@ -262,10 +262,7 @@ func (d *DiskSpace) partitionKeyRanges(from, to int) []util.Range {
 // compactRange compacts a range. Unless space is low, it then pauses for as long as that took.
 func (d *DiskSpace) compactRange(keys util.Range) error {
 	started := time.Now()
-	compaction := d.db.throttleWrites(d.db.disk.JournalOffset())
-	err := d.db.CompactRange(keys)
-	d.db.compaction.Store(nil)
-	compaction.unthrottle()
+	err := d.db.compactWithThrottledWrites(keys)
 	if err != nil || d.volume.isLow() {
 		return err
 	}
@@ -273,4 +270,12 @@ func (d *DiskSpace) compactRange(keys util.Range) error {
 		return ErrClosed
 	}
 	return nil
+}
+
+// compactWithThrottledWrites runs a manual compaction, which might never end under heavy writes.
+func (d *database) compactWithThrottledWrites(keys util.Range) error {
+	compaction := d.throttleWrites(d.disk.JournalOffset())
+	defer compaction.unthrottle()
+	defer d.compaction.CompareAndSwap(compaction, nil) // another one may be waiting for its turn
+	return d.CompactRange(keys)
 }

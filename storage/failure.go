@@ -174,7 +174,7 @@ func (d *database) flushMemtable() error {
 	if err := d.writeSynced(new(leveldb.Batch)); err != nil {
 		return err
 	}
-	return d.CompactRange(*util.BytesPrefix([]byte(recovery.SyncRecordKey)))
+	return d.compactWithThrottledWrites(*util.BytesPrefix([]byte(recovery.SyncRecordKey)))
 }
 
 // LacksJournal reports whether a stop would lose writes, because a deleted file could not be restored yet.
