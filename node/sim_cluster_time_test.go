@@ -134,6 +134,15 @@ func TestWritesJustAfterASuspensionKeepTheirTTL(t *testing.T) {
 	})
 }
 
+func TestWritesAfterASuspensionWithoutPeersKeepTheirTTL(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "put n1 first v", "mute n1", "clock n1 +2h", "clock n2 +2h", "clock n3 +2h", "wait 10s"}, func(_ *testing.T, a *apiTest) {
+		a.want("put n1 k v ttl=1h w=1", "ok")
+		a.s.healNetwork()
+		a.do("wait 20s")
+		a.want("get n2 k r=all", "v")
+	})
+}
+
 func TestSlowClockOfAPeerRevivesNoCredentials(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "drain n1 n2 n3", "clock n3 -2h", "start n1 n3", "wait 5s"}, func(t *testing.T, a *apiTest) {
 		assert.Zero(t, time.Until(a.s.hosts[0].running().clock.ConfirmedOrOwn()))

@@ -110,17 +110,21 @@ func (c *Clock) ConfirmedOrOwn() time.Time {
 
 // Await compares the clocks if it has never done so, or if the wall clock has jumped since: the machine may
 // have been suspended, which stops the monotonic clock. It gives up after awaitTimeout, because a node that
-// is cut off must still serve what it can. It returns IsCompared.
+// is cut off must still serve what it can. It reports whether Now can be trusted.
 func (c *Clock) Await() bool {
-	s := c.state.Load()
-	hasJumped := c.readOwn().offsetFrom(s.ownWall).Abs() > tolerance
-	if s.compared && !hasJumped {
+	if c.isCurrent() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), awaitTimeout)
 	defer cancel()
 	c.compare(ctx)
-	return c.IsCompared()
+	return c.isCurrent()
+}
+
+// isCurrent reports whether the wall clock has been compared since its last jump.
+func (c *Clock) isCurrent() bool {
+	s := c.state.Load()
+	return s.compared && c.readOwn().offsetFrom(s.ownWall).Abs() <= tolerance
 }
 
 // Run keeps the cluster time current until ctx ends. While all is well, it calls one peer per second.
@@ -183,7 +187,9 @@ func (c *Clock) compare(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := votes.nextState(*c.state.Load())
-	next.ownWall = votes.own.earliest
+	if _, found := votes.majority(); found || len(votes.peers) > 0 {
+		next.ownWall = votes.own.earliest
+	}
 	c.state.Store(&next)
 }
 

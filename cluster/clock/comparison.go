@@ -16,7 +16,7 @@ const (
 type state struct {
 	Status
 	base      time.Time     // the cluster time at Clock.origin
-	ownWall   time.Time     // the reading of this node in the last comparison
+	ownWall   time.Time     // the reading of this node in the last successful comparison
 	maxLag    time.Duration // how far base may be behind, if it is unknown which clock is right
 	compared  bool          // base is confirmed, or takes at least two clocks into account
 	confirmed bool          // base comes from a majority
@@ -109,6 +109,9 @@ func (c *comparison) nextState(s state) state {
 		s = c.stateWithoutMajority(s)
 	default:
 		s.NoMajority = false
+		if ahead := c.own.offsetFrom(s.base); ahead > tolerance {
+			s.maxLag = max(s.maxLag, ahead) // the machine may have been suspended
+		}
 	}
 	s.Offset = c.own.offsetFrom(s.base)
 	s.Outlier = hasMajority && s.Offset.Abs() > outlierOffset
