@@ -119,6 +119,21 @@ func TestSmallRequestsUseLinksThatLoseLargePackets(t *testing.T) {
 	}
 }
 
+func TestWrongMTUBetweenAllZonesLeavesNodesReady(t *testing.T) {
+	withAPI(t, []string{"cluster 5"}, func(_ *testing.T, a *apiTest) {
+		zones := map[string]string{"n1": "a", "n2": "a", "n3": "b", "n4": "b", "n5": "c"}
+		a.s.breakLinks(0, func(from, to string, r *memnet.Rule) {
+			if from != "" && to != "" && zones[from] != zones[to] {
+				r.MTU = 1400
+			}
+		})
+		a.do("wait 15s")
+		for node := range zones {
+			a.wantPage(node, "/readyz", `"status":"ready"`)
+		}
+	})
+}
+
 func TestOtherFaultsAreNotBlamedOnTheMTU(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
 		for _, fault := range []string{"slow n2 900ms", "slow n2 3s", "pause n2", "oneway n1 n2", "closed n2"} {

@@ -20,7 +20,7 @@ import (
 
 const (
 	probeMarker        = 0xec    // the first byte of a probe; neither a hello nor a TLS record starts with it
-	wellConnectedReply = 0xed    // replaces its echo if the server has a link that carries large packets
+	wellConnectedReply = 0xed    // replaces its echo if Client.isWellConnected on the server
 	maxProbeSize       = 9 << 10 // bytes that fill a jumbo frame
 
 	probesPerCheck = 3           // all of them must be lost, which congestion or a pause does not explain
@@ -51,21 +51,27 @@ func (c *Client) LosesLargePackets(to ring.NodeID) bool {
 	return l != nil && l.mtu.failed.Load()
 }
 
-// HasBetterMTU reports whether a node exchanges large packets with another node, but not with this one. It
+// HasBetterMTU reports whether a node exchanges large packets with most others, but not with this one. It
 // never blocks.
 func (c *Client) HasBetterMTU(to ring.NodeID) bool {
 	l := (*c.links.Load())[to]
 	return l != nil && l.mtu.failed.Load() && l.mtu.peerIsWellConnected.Load()
 }
 
-// isWellConnected reports whether any link carries large packets.
+// isWellConnected reports whether at least half of the links carry large packets. One is not enough: every
+// node may have a neighbor in its own zone.
 func (c *Client) isWellConnected() bool {
+	good := 0
+	bad := 0
 	for _, l := range *c.links.Load() {
-		if l.mtu.lastProbePassed.Load() && l.conn.Load() != nil {
-			return true
+		switch {
+		case l.mtu.failed.Load():
+			bad++
+		case l.mtu.lastProbePassed.Load() && l.conn.Load() != nil:
+			good++
 		}
 	}
-	return false
+	return good > 0 && good >= bad
 }
 
 // HasCheckedMTU is false until the first check of the link to a node has ended. LosesLargePackets says
