@@ -333,6 +333,9 @@ func (r *modelRun) checkTransfers() {
 	case 0:
 		backup = []string{"job", "backup"}
 		restore = []string{"job", "restore", "latest"}
+		if r.fault == clockIsFarOff && source == r.faulty { // it is not ready, so it starts no job
+			source = r.through[slices.IndexFunc(r.through, func(h *simHost) bool { return h != r.faulty })]
+		}
 	case 1:
 		publicKey, identityFile := newBackupKey(r.t)
 		backup = append(backup, "--encrypt-to", publicKey)
