@@ -21,7 +21,7 @@ type peerHandler struct {
 // Call handles every request other than a replica read or write.
 func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64, op peer.Op, body []byte) ([]byte, error) {
 	if op != peer.OpControl { // which carries the comparison itself
-		h.node.clock.Await()
+		h.node.clock.Await(ctx)
 	}
 	switch op {
 	case peer.OpCoordinate, peer.OpLock, peer.OpFinishTxn:

@@ -143,6 +143,14 @@ func TestWritesAfterASuspensionWithoutPeersKeepTheirTTL(t *testing.T) {
 	})
 }
 
+func TestFirstComparisonLeavesTimeForTheRequest(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "put n1 k v w=all", "crash n1", "pause n2 n3", "start n1"}, func(t *testing.T, a *apiTest) {
+		began := time.Now()
+		a.ok("n1", http.MethodGet, "kv/script/k?r=1&timeout=400ms", "")
+		assert.Less(t, time.Since(began), 400*time.Millisecond)
+	})
+}
+
 func TestSlowClockOfAPeerRevivesNoCredentials(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "drain n1 n2 n3", "clock n3 -2h", "start n1 n3", "wait 5s"}, func(t *testing.T, a *apiTest) {
 		assert.Zero(t, time.Until(a.s.hosts[0].running().clock.ConfirmedOrOwn()))

@@ -91,7 +91,7 @@ type Config struct {
 
 	// AwaitClock waits briefly if Now has not been compared with other clocks yet, and reports whether it
 	// has been. It may be nil.
-	AwaitClock func() bool
+	AwaitClock func(context.Context) bool
 
 	// ExtendTTL adds to the TTL of a new value how far Now may be behind. It may be nil.
 	ExtendTTL func(time.Duration) time.Duration
@@ -130,7 +130,7 @@ func (c *Config) validate() error {
 		c.Now = time.Now
 	}
 	if c.AwaitClock == nil {
-		c.AwaitClock = func() bool { return true }
+		c.AwaitClock = func(context.Context) bool { return true }
 	}
 	if c.ExtendTTL == nil {
 		c.ExtendTTL = func(ttl time.Duration) time.Duration { return ttl }

@@ -109,13 +109,18 @@ func (c *Clock) ConfirmedOrOwn() time.Time {
 }
 
 // Await compares the clocks if it has never done so, or if the wall clock has jumped since: the machine may
-// have been suspended, which stops the monotonic clock. It gives up after awaitTimeout, because a node that
-// is cut off must still serve what it can. It reports whether Now can be trusted.
-func (c *Clock) Await() bool {
+// have been suspended, which stops the monotonic clock. It gives up after awaitTimeout, or a quarter of the
+// time that ctx has left, because a node that is cut off must still serve what it can. It reports whether
+// Now can be trusted.
+func (c *Clock) Await(ctx context.Context) bool {
 	if c.isCurrent() {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), awaitTimeout)
+	timeout := awaitTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/4)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c.compare(ctx)
 	return c.isCurrent()

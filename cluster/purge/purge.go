@@ -120,7 +120,7 @@ func (p *Purger) purgeOnce(ctx context.Context) error {
 	lastProgress := time.Now()
 	return p.config.Store.PurgeEndedGenerations(ctx, storage.PurgeOptions{
 		Save: func(key ring.Key, object vclock.Object) error {
-			values, err := p.valuesToSave(object)
+			values, err := p.valuesToSave(ctx, object)
 			if err != nil {
 				return err
 			}

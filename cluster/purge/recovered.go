@@ -28,7 +28,7 @@ func (p *Purger) SaveUnmerged(ctx context.Context, key ring.Key, object vclock.O
 	if ring.IsHiddenBucket(key.Bucket) {
 		return nil // the slots and tokens of transactions are of no use outside the protocol
 	}
-	values, err := p.valuesToSave(object)
+	values, err := p.valuesToSave(ctx, object)
 	if err != nil {
 		return err
 	}
@@ -49,8 +49,8 @@ func deleteMarker(version vclock.Sibling) vclock.Sibling {
 
 // valuesToSave returns the values that a read of the object would return. The others are discarded,
 // so it fails while only this node's clock would decide what has expired.
-func (p *Purger) valuesToSave(object vclock.Object) ([]vclock.Sibling, error) {
-	if !p.config.Clock.Await() {
+func (p *Purger) valuesToSave(ctx context.Context, object vclock.Object) ([]vclock.Sibling, error) {
+	if !p.config.Clock.Await(ctx) {
 		return nil, errors.New("cannot compare clocks to tell which values have expired: check the connections to the other nodes")
 	}
 	versions := slices.Clone(p.config.Coordinator.VisibleObject(object).Siblings)
