@@ -131,7 +131,7 @@ func (r *Repairer) deleteGroup(ctx context.Context, layout *ring.Layout, group r
 			return err
 		})
 		total += deleted
-		if err := cmp.Or(err, task.Yield(ctx)); err != nil {
+		if err := cmp.Or(err, task.YieldForWrite(ctx, deleted, 0)); err != nil {
 			return total, err
 		}
 	}

@@ -199,7 +199,7 @@ func (x *exchange) mergeReceived(local *leafRange, objects []message.Object) (ma
 	group := &x.groups[local.groupIndex]
 	peerDigests := make(map[ring.Key]uint64, len(objects))
 	for _, object := range objects {
-		if err := x.task.Yield(x.ctx); err != nil {
+		if err := x.task.YieldForWrite(x.ctx, 1, len(object.Data)); err != nil {
 			return nil, err
 		}
 		x.chargeReceived(object)

@@ -305,7 +305,7 @@ func (r *Repairer) handlePush(ctx context.Context, from ring.NodeID, layout *rin
 
 	mergedAny := false
 	for i, entry := range request.objects {
-		if err := task.Yield(ctx); err != nil {
+		if err := task.YieldForWrite(ctx, 1, len(entry.object)); err != nil {
 			return pushResponse{}, err
 		}
 		if err := checkAccess(entry, accessHandover); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -148,8 +149,9 @@ func (r *Repairer) handleOffer(ctx context.Context, _ ring.NodeID, layout *ring.
 func (r *Repairer) mergeOffered(ctx context.Context, layout *ring.Layout, objects []message.Object) (offerResponse, error) {
 	recovering := toSet(r.config.Store.RecoveringGroups())
 	results := make(offerResponse, len(objects))
+	task := r.config.Throttle.Begin(pacing.Rebalancing)
 	for i, object := range objects {
-		if err := ctx.Err(); err != nil {
+		if err := task.YieldForWrite(ctx, 1, len(object.Data)); err != nil {
 			return nil, err
 		}
 		group := r.groupOf(layout, object.Key)

@@ -54,6 +54,7 @@ const (
 const (
 	CauseAbstaining       = "abstaining"         // the node may have forgotten votes
 	CauseClock            = "clock"              // its clock is far from that of the majority
+	CauseCompactionBehind = "compaction_behind"  // it receives far more writes than it can compact
 	CauseDiskFailed       = "disk_failed"        // its disk returns errors
 	CauseDiskFull         = "disk_full"          // its free space is below the reserve
 	CauseDiskStalled      = "disk_stalled"       // its disk does not respond
@@ -92,5 +93,6 @@ const (
 	WarningUDPBlocked       = "udp_blocked"       // gossip works only over TCP
 	WarningUnknownSetting   = "unknown_setting"   // a node ignores a RONDO_* variable
 	WarningVersionMismatch  = "version_mismatch"  // nodes run different versions
+	WarningWriteOverload    = "write_overload"    // compaction is so far behind that writes are refused
 	WarningWritesPaused     = "writes_paused"     // a consistent backup has paused writes
 )

@@ -47,6 +47,8 @@ func (l *impairmentList) addRefusal(err error, affects ...string) {
 		l.add(api.CauseDiskStalled, err.Error()+diskAdvice, affects...)
 	case errors.Is(err, storage.ErrFailed):
 		l.add(api.CauseDiskFailed, err.Error()+diskAdvice, affects...)
+	case errors.Is(err, replica.ErrCompactionBehind):
+		l.add(api.CauseCompactionBehind, err.Error()+compactionAdvice, affects...)
 	case errors.Is(err, replica.ErrAbstaining):
 		l.add(api.CauseAbstaining, abstainingMessage, affects...)
 	default:
@@ -56,6 +58,7 @@ func (l *impairmentList) addRefusal(err error, affects ...string) {
 
 const (
 	diskAdvice        = "; check the disk or volume"
+	compactionAdvice  = "; write less, add nodes, or give the node more CPU time or I/O bandwidth"
 	abstainingMessage = "its data was lost, copied or rolled back, so it may have forgotten votes; it votes again shortly after it has reached the other members"
 )
 

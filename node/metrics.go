@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/nodename"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -31,6 +32,7 @@ func newMetrics(names *nodename.Directory) *metrics.Metrics {
 		peerMetrics.Definitions(),
 		storeMetrics.Definitions(),
 		levelDBMetrics.Definitions(),
+		admissionMetrics.Definitions(),
 		diskMetrics.Definitions(),
 		hintMetrics.Definitions(),
 		repairMetrics.Definitions(),
@@ -59,6 +61,7 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 	stats := in.store.Stats()
 	storeMetrics.Send(send, stats)
 	levelDBMetrics.Send(send, stats)
+	admissionMetrics.Send(send, in.coordinator.AdmissionStats())
 	diskMetrics.Send(send, stats)
 
 	status := in.repairer.Status()
@@ -382,12 +385,23 @@ var storeMetrics = metrics.Table[storage.Stats]{
 		}),
 }
 
+var admissionMetrics = metrics.Table[quorum.AdmissionStats]{
+	metrics.Value(metrics.LevelDB.Counter("rondo_compaction_write_wait_seconds_total", "Time for which the writes of this node's clients have waited for compaction on their replicas."),
+		func(stats quorum.AdmissionStats) any { return stats.Waited }),
+	metrics.Value(metrics.LevelDB.Counter("rondo_compaction_write_refusals_total", "Writes and batches refused as not applied, because compaction on their replicas was behind."),
+		func(stats quorum.AdmissionStats) any { return stats.Refusals }),
+}
+
 var levelDBMetrics = metrics.Table[storage.Stats]{
+	metrics.Value(metrics.LevelDB.Gauge("rondo_compaction_backlog_tables", "How far compaction is behind. Heavy writers are slowed down from 20, and large writes stop at 46."),
+		func(stats storage.Stats) any { return int(stats.Backlog) }),
+	metrics.Value(metrics.LevelDB.Counter("rondo_compaction_background_wait_seconds_total", "Time for which repairs, transfers and index builds have waited for compaction."),
+		func(stats storage.Stats) any { return stats.BackgroundWait }),
 	metrics.Value(metrics.LevelDB.Gauge("rondo_leveldb_open_tables", "File descriptors used by tables. A table can use two: one for key lookups, and one for listings and compactions."),
 		func(stats storage.Stats) any { return stats.OpenTables }),
-	metrics.Value(metrics.LevelDB.Counter("rondo_leveldb_write_delays_total", "Writes throttled because compaction was behind."),
+	metrics.Value(metrics.LevelDB.Counter("rondo_leveldb_write_delays_total", "Writes that goleveldb itself has delayed for compaction. Admission control normally keeps this at 0."),
 		func(stats storage.Stats) any { return stats.WriteDelays }),
-	metrics.Value(metrics.LevelDB.Counter("rondo_leveldb_write_delay_seconds_total", "Time for which writes were throttled."),
+	metrics.Value(metrics.LevelDB.Counter("rondo_leveldb_write_delay_seconds_total", "Time for which goleveldb itself has delayed writes."),
 		func(stats storage.Stats) any { return stats.WriteDelay }),
 	metrics.Value(metrics.LevelDB.Gauge("rondo_leveldb_write_paused", "1 while writes are stalled waiting for compaction, else 0."),
 		func(stats storage.Stats) any { return stats.WritePaused }),

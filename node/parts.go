@@ -128,8 +128,10 @@ func (in *instance) buildPeerTransport(peerListener net.Listener, handler *peerH
 			}
 			return ""
 		},
-		OnConnect:   in.onPeerConnected,
-		MaxInFlight: requestMemory,
+		OnConnect:    in.onPeerConnected,
+		MaxInFlight:  requestMemory,
+		Backlog:      in.store.Backlog,
+		PeerBacklogs: &in.peerBacklogs,
 	})
 	if identity != nil {
 		peerConfig.Identity = identity
@@ -248,6 +250,8 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		Samples:      &in.samples,
 		AwaitStartup: in.members.AwaitEpochCheck,
 
+		Backlog:           in.store.Backlog,
+		PeerBacklogs:      &in.peerBacklogs,
 		CannotConnect:     in.cannotConnect,
 		LosesLargePackets: in.client.LosesLargePackets,
 
@@ -307,7 +311,7 @@ func (in *instance) buildProvisioner() {
 
 // throttle returns the throttle for all background work of this node.
 func (in *instance) throttle() pacing.Throttle {
-	return pacing.Throttle{Pressure: in.coordinator.LatencyPressure}
+	return pacing.Throttle{Pressure: in.coordinator.LatencyPressure, Admit: in.store.AdmitBackground}
 }
 
 func (in *instance) buildPurger() {

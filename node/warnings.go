@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
@@ -16,6 +17,9 @@ var healthReportMethod = rpc.Method[struct{}, health.Report]{ID: rpc.HealthRepor
 
 // journalWarningPeriod is how long a deleted journal is reported. RondoHealthWarning fires after half of it.
 const journalWarningPeriod = time.Hour
+
+// refusalWarningPeriod is how long a write that was refused because of compaction is reported.
+const refusalWarningPeriod = time.Minute
 
 // ownWarnings lists the problems of this node itself. It must be cheap, and not block. A message says
 // what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset.
@@ -32,6 +36,15 @@ func (in *instance) ownWarnings() []api.Warning {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningJournalDeleted,
 			Message: "another program has deleted the journal or manifest of the database, " + outcome + "; exclude the data directory from cleanup jobs, because db/*.log is data.",
+		})
+	}
+	switch {
+	case in.store.Backlog() >= admission.StopsLarge:
+		warnings = append(warnings, api.Warning{Code: api.WarningWriteOverload, Message: admission.ErrBehind.Error() + compactionAdvice + "."})
+	case time.Since(in.coordinator.AdmissionStats().LastRefusalAt) < refusalWarningPeriod:
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningWriteOverload,
+			Message: "writes were refused within the last minute, because compaction on their replicas cannot keep up; the node's log names the bucket; write less, or add nodes.",
 		})
 	}
 	if in.clock.Status().NoMajority {
@@ -111,6 +124,7 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningUDPBlocked:       0,
 		api.WarningUnknownSetting:   0,
 		api.WarningVersionMismatch:  0,
+		api.WarningWriteOverload:    0,
 		api.WarningWritesPaused:     0,
 	}
 	for _, warning := range in.warningsFrom([]health.Report{in.healthReport()}) {

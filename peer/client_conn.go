@@ -5,6 +5,8 @@ import (
 	"io"
 	"math"
 	"sync/atomic"
+
+	"github.com/rondodb/rondo/internal/admission"
 )
 
 // clientConn is one connection of a client, with the calls that were sent on it. A peer has a pair
@@ -73,6 +75,7 @@ func (c *clientConn) readLoop() error {
 			return fmt.Errorf("read from %s: %w", c.addr, err)
 		}
 		c.link.framesIn.Add(1)
+		c.link.client.config.PeerBacklogs.Record(c.link.id, admission.Backlog(f.timeout))
 		if f.op == OpPing {
 			continue
 		}

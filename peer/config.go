@@ -10,6 +10,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/ring"
@@ -104,6 +105,9 @@ type Config struct {
 	BackoffMax  time.Duration                                            // longest such delay; default 500 ms
 	MaxPending  int                                                      // calls in flight on one connection; default 65536
 
+	// PeerBacklogs receives the backlog in each response. It may be nil.
+	PeerBacklogs *admission.Reports
+
 	// Settings of the server.
 
 	Listener        net.Listener // closed by the server
@@ -119,6 +123,9 @@ type Config struct {
 	// Client copies the parts of multipart requests to other nodes. If it is nil, they get no copies.
 	// Incomplete requests and their parts may use half of MaxInFlight in addition.
 	Client *Client
+
+	// Backlog returns this node's compaction backlog, for each response. It must not block, and may be nil.
+	Backlog func() admission.Backlog
 
 	// OnConnect is called when a node has connected, which shows that it is up. It must not block, and
 	// may be nil.
@@ -144,6 +151,10 @@ func (c *Config) validate() error {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+	c.PeerBacklogs = cmp.Or(c.PeerBacklogs, new(admission.Reports))
+	if c.Backlog == nil {
+		c.Backlog = func() admission.Backlog { return 0 }
+	}
 	if c.ClusterID == nil {
 		c.ClusterID = func() string { return "" }
 	}

@@ -42,7 +42,7 @@
 //	op        1  the kind of request (messages.go)
 //	flags     1  reply, error, and options of particular ops
 //	id        8  of the request; the reply repeats it
-//	timeout   4  microseconds that the request may still take; 0 in replies
+//	timeout   4  microseconds that the request may still take; in replies, the compaction backlog
 //	ring      8  the ring version that the sender uses; 0 in replies
 //	payload      by op
 //	checksum  4  low half of ring.Digest over everything before it

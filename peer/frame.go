@@ -37,7 +37,7 @@ type header struct {
 	op          Op
 	flags       byte
 	id          uint64
-	timeout     uint32 // microseconds
+	timeout     uint32 // microseconds; in a response, the sender's admission.Backlog instead
 	ringVersion uint64 // the sender's ring version
 }
 

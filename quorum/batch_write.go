@@ -43,7 +43,7 @@ func (c *Coordinator) putBatch(ctx context.Context, writes []*Write) {
 		switch {
 		case t != nil && t.bucket.Linearizable: // it may need several rounds
 			putSingly(w)
-		case e == nil && !t.selfIsCountedOwner():
+		case e == nil && c.shouldForward(t):
 			remote = append(remote, w)
 		default:
 			local = append(local, w)
@@ -157,6 +157,7 @@ func (w *write) completeInBatch(ctx context.Context, item *Write, putSingly func
 	var result WriteResult
 	if e == nil {
 		result, e = w.finish(ctx, ack)
+		result.objectBytes = len(w.object)
 	}
 	item.setResult(result, e)
 	if !w.abandoned {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
@@ -48,6 +49,11 @@ type Config struct {
 	// LosesLargePackets reports whether only small messages reach a node. It still counts in quorums, but
 	// is the last choice for every task. It must not block, and may be nil.
 	LosesLargePackets func(ring.NodeID) bool
+
+	// Backlog returns the compaction backlog of Local, and must be cheap. PeerBacklogs has those of the
+	// other nodes. nil means that there are none.
+	Backlog      func() admission.Backlog
+	PeerBacklogs *admission.Reports
 
 	// Name and Region describe this node while it is not a member of the ring. Name appears in
 	// receipts, and defaults to the node's ID.
@@ -150,6 +156,10 @@ func (c *Config) validate() error {
 	if c.ResolveLock == nil {
 		c.ResolveLock = func(ring.Key, register.TxnID, bool) {}
 	}
+	if c.Backlog == nil {
+		c.Backlog = func() admission.Backlog { return 0 }
+	}
+	c.PeerBacklogs = cmp.Or(c.PeerBacklogs, new(admission.Reports))
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.ReadsPerCheckCall = cmp.Or(c.ReadsPerCheckCall, defaultReadsPerCheckCall)
 	c.MinDistributedSize = cmp.Or(c.MinDistributedSize, defaultMinDistributedSize)

@@ -43,9 +43,10 @@ func protocolFor(settings *request.Bucket) writeProtocol {
 type leaderless struct{}
 
 // role makes a recovering owner defer to the others, because it may have lost the versions that the
-// write must replace.
+// write must replace. So does an owner whose compactions are far behind theirs.
 func (leaderless) role(c *Coordinator, t *target) coordinatorRole {
-	if c.store.CheckRecovered(t.replicaGroup()) != nil && c.hasOtherCoordinator(t, time.Now()) {
+	defers := c.store.CheckRecovered(t.replicaGroup()) != nil || c.admission.prefersOtherOwner(t)
+	if defers && c.hasOtherCoordinator(t, time.Now()) {
 		return roleLastResort
 	}
 	return rolePreferred

@@ -29,7 +29,8 @@ const maxTurnDuration = time.Second
 func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, Turn, error) {
 	turn := Turn(rand.Uint64() | 1) // never zero
 	var result ReadResult
-	err := c.serveClientOperation(ctx, &c.reads, func(ctx context.Context) (e *request.Error) {
+	ticket := c.admission.newTicket(ctx, Write{Key: key})
+	err := c.serveClientWrite(ctx, &c.reads, ticket, func(ctx context.Context) (e *request.Error) {
 		result, e = c.readWithBarrier(ctx, key, WriteOptions{Turn: turn, beginsTurn: true})
 		return e
 	})

@@ -166,6 +166,9 @@ func (c *Coordinator) laneFor(options *WriteOptions) lane {
 
 func (o *WriteOptions) locksKey() bool { return o.step != nil && !o.step.Release }
 
+// beginsChange is false for the writes that only read a key through its leader, or finish a transaction.
+func (o *WriteOptions) beginsChange() bool { return !o.finishesTxn && (!o.barrier || o.locksKey()) }
+
 // replicaUse returns what a write of a value needs its replicas for.
 func (o *WriteOptions) replicaUse(value *request.Value) replica.Use {
 	if o.finishesTxn {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math/big"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -22,7 +21,7 @@ const (
 	reclaimInterval = 5 * time.Second // between checks for garbage
 
 	// quietPeriod is how long writes must have been light before garbage is compacted. After a shorter
-	// lull, heavy writes are likely to return, and would have to wait for the compaction.
+	// lull, heavy writes are likely to return, and the compaction would slow them down.
 	quietPeriod = 30 * time.Second
 
 	// maxCompactionBytes limits the tables that are compacted at once, which needs as much free space.
@@ -53,37 +52,6 @@ func (d *DiskSpace) recordHintOrIndexResize(oldSize, newSize int64) {
 	d.recordObjectResize(len(d.garbage)-1, oldSize, newSize)
 }
 
-// manualCompaction is a compaction that this package has requested. goleveldb repeats it for every
-// table that appears in the range meanwhile, and compacts nothing else until then. Under load, the
-// number of tables would grow for hours. Writes are therefore throttled: they may fill one memtable
-// during the compaction, and then wait for its end. If goleveldb runs out of space or the store has
-// failed, the compaction never ends, and writes stop waiting for it.
-type manualCompaction struct {
-	startOffset int64         // Disk.JournalOffset at the start
-	done        chan struct{} // closed when writes may continue
-	unthrottle  func()        // closes done; may be called more than once
-}
-
-// throttleWrites registers a manual compaction that begins at a journal offset.
-func (d *database) throttleWrites(startOffset int64) *manualCompaction {
-	compaction := &manualCompaction{startOffset: startOffset, done: make(chan struct{})}
-	compaction.unthrottle = sync.OnceFunc(func() { close(compaction.done) })
-	d.compaction.Store(compaction)
-	return compaction
-}
-
-// unthrottleWrites releases the writes that are waiting for a manual compaction.
-func (d *database) unthrottleWrites() {
-	if compaction := d.compaction.Load(); compaction != nil {
-		compaction.unthrottle()
-	}
-}
-
-// memtableFilledSince reports whether more than one memtable has been written since a journal offset.
-func (d *database) memtableFilledSince(offset int64) bool {
-	return d.disk.JournalOffset()-offset > int64(d.writeBuffer)
-}
-
 // runReclaimLoop frees the space of deleted data until the store is closed.
 func (d *DiskSpace) runReclaimLoop() {
 	checkedAll := false
@@ -103,9 +71,8 @@ func (d *DiskSpace) runReclaimLoop() {
 	}
 }
 
-// hasHeavyWrites reports whether a manual compaction could stall writes, given the journal offset of one
-// reclaimInterval ago. It rewrites all of levels 0 and 1, which can take a busy node half a minute, and writes
-// wait if they fill a memtable meanwhile.
+// hasHeavyWrites reports whether a manual compaction would be wasteful, given the journal offset of one
+// reclaimInterval ago. It rewrites all of levels 0 and 1, and again for each memtable that fills meanwhile.
 func (d *database) hasHeavyWrites(offset int64) bool {
 	return d.disk.JournalOffset()-offset > int64(d.writeBuffer)/8
 }
@@ -262,7 +229,7 @@ func (d *DiskSpace) partitionKeyRanges(from, to int) []util.Range {
 // compactRange compacts a range. Unless space is low, it then pauses for as long as that took.
 func (d *DiskSpace) compactRange(keys util.Range) error {
 	started := time.Now()
-	err := d.db.compactWithThrottledWrites(keys)
+	err := d.db.compactManually(keys)
 	if err != nil || d.volume.isLow() {
 		return err
 	}
@@ -270,12 +237,4 @@ func (d *DiskSpace) compactRange(keys util.Range) error {
 		return ErrClosed
 	}
 	return nil
-}
-
-// compactWithThrottledWrites runs a manual compaction, which might never end under heavy writes.
-func (d *database) compactWithThrottledWrites(keys util.Range) error {
-	compaction := d.throttleWrites(d.disk.JournalOffset())
-	defer compaction.unthrottle()
-	defer d.compaction.CompareAndSwap(compaction, nil) // another one may be waiting for its turn
-	return d.CompactRange(keys)
 }

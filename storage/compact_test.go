@@ -235,34 +235,6 @@ func TestDeletesFreeSpace(t *testing.T) {
 	})
 }
 
-// A manual compaction never ends if it has no space or the disk has failed. Neither writes nor
-// Close wait for it.
-func TestStuckCompactionBlocksNothing(t *testing.T) {
-	for name, event := range map[string]func(*Store){
-		"no room":     func(s *Store) { _ = s.db.checkRoomForCompaction(1 << 40) },
-		"failed disk": func(s *Store) { _ = s.db.disk.RecordFailure("sync", syscall.EIO) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			live := memdisk.New()
-			live.SetCapacity(64 << 20)
-			s := mustOpen(t, small(t, live))
-			s.db.throttleWrites(-1 << 40) // more was written since than may be
-			ended := make(chan struct{})
-			go func() {
-				defer close(ended)
-				_, _ = put(s, testKey(1), "v") // it may fail, and must end
-			}()
-			event(s)
-			select {
-			case <-ended:
-			case <-time.After(20 * time.Second):
-				t.Fatal("a write waits for ever")
-			}
-			_ = s.Close() // fails where the disk has
-		})
-	}
-}
-
 // Level 1 stays small, and is smaller on a small volume.
 func TestLevelSizes(t *testing.T) {
 	for _, test := range []struct{ volume, first, second int64 }{

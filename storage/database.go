@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/cache"
 	"github.com/rondodb/rondo/storage/engine/directory"
@@ -60,9 +61,11 @@ type database struct {
 	// derived records may not match the objects. It does not change after Open.
 	skippedRecords bool
 
-	counters   counters
-	failure    failureState
-	compaction atomic.Pointer[manualCompaction] // in progress; nil if there is none
+	counters counters
+	failure  failureState
+
+	backlog         backlogMeter
+	backgroundPacer admission.Pacer
 
 	refs       *refCount      // operations in progress
 	background sync.WaitGroup // tasks started by runInBackground
@@ -281,7 +284,7 @@ func (d *database) putSynced(dbKey, value []byte) error {
 }
 
 func (d *database) writeWithOptions(batch *leveldb.Batch, options *opt.WriteOptions) error {
-	if err := d.awaitWritable(); err != nil {
+	if err := d.disk.Failure(); err != nil {
 		return notApplied(err)
 	}
 	if d.disk.TakeSyncRecordDue() {
@@ -313,20 +316,6 @@ func (d *database) writeWithOptions(batch *leveldb.Batch, options *opt.WriteOpti
 
 // notApplied returns the error of a write that has certainly not reached the database.
 func notApplied(err error) error { return disk.NotApplied(fmt.Errorf("write database: %w", err)) }
-
-// awaitWritable blocks while a manual compaction throttles writes. It returns an error if the disk
-// has failed.
-func (d *database) awaitWritable() error {
-	if err := d.disk.Failure(); err != nil {
-		return err
-	}
-	compaction := d.compaction.Load()
-	if compaction == nil || !d.memtableFilledSince(compaction.startOffset) {
-		return nil
-	}
-	<-compaction.done
-	return d.disk.Failure()
-}
 
 // sync implements Store.Sync.
 func (d *database) sync(done func(error)) {

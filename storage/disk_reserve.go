@@ -193,6 +193,5 @@ func (d *database) checkRoomForCompaction(bytes int64) error {
 	if total <= 0 || free-bytes >= v.reserve(total)/8 {
 		return nil
 	}
-	d.unthrottleWrites()
 	return fmt.Errorf("%w: compaction is postponed because only %d bytes are free", syscall.ENOSPC, free)
 }

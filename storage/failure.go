@@ -107,7 +107,7 @@ func (s *Store) Healthy() error {
 const diskProbeInterval = 2 * time.Second
 
 // probeDisk uses the journal regularly, so that Healthy reports a hung or failing disk before a client
-// meets it. Only the time in system calls counts as a stall, not that in goleveldb's write pauses.
+// meets it. Only the time in system calls counts as a stall, not waiting for a flush.
 func (d *database) probeDisk() {
 	for d.sleep(diskProbeInterval) {
 		// An fsync with nothing to write may not reach the device.
@@ -174,7 +174,7 @@ func (d *database) flushMemtable() error {
 	if err := d.writeSynced(new(leveldb.Batch)); err != nil {
 		return err
 	}
-	return d.compactWithThrottledWrites(*util.BytesPrefix([]byte(recovery.SyncRecordKey)))
+	return d.compactManually(*util.BytesPrefix([]byte(recovery.SyncRecordKey)))
 }
 
 // LacksJournal reports whether a stop would lose writes, because a deleted file could not be restored yet.
@@ -222,7 +222,6 @@ func (d *database) reportFailure(err error) { d.requestReopen(reopenCauseOf(err)
 // requestReopen sends the first request to reopen the store to Store.Broken. It records corruption
 // in node.json before that, so that no later start trusts the database.
 func (d *database) requestReopen(cause ReopenCause, err error) {
-	d.unthrottleWrites()
 	if cause == Corruption && d.failure.corrupt.CompareAndSwap(false, true) {
 		d.log.Error("corruption detected; corrupt records are dropped when the store is reopened", "error", err)
 		if recordErr := d.dir.RecordCorruption(err, false); recordErr != nil {

@@ -351,6 +351,9 @@ func (f *FieldIndexes) backfillIndex(index *fieldIndex) error {
 			if err != nil {
 				return f.db.reportCorruptMetadata(err)
 			}
+			if err := f.db.admitIndexEntries(1); err != nil {
+				return err
+			}
 			index.keysScanned.Add(1)
 			return f.indexObject(index, f.groups.keyInPartition(partition, index.bucket, name))
 		})
@@ -429,6 +432,9 @@ func (f *FieldIndexes) deleteOrphanedEntries() error {
 		ok = iter.Next()
 		if ok && batch.Len() < deletesPerBatch {
 			continue
+		}
+		if err := f.db.admitIndexEntries(batch.Len()); err != nil {
+			return err
 		}
 		if f.db.isClosing() {
 			return ErrClosed

@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/storage/engine/cache"
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/engine/disk"
@@ -83,6 +84,7 @@ func Open(cfg Config) (*Store, error) {
 	s.db.disk.StartGroupCommit()
 	s.monitors.Go(s.space.monitor)
 	s.monitors.Go(s.db.probeDisk)
+	s.monitors.Go(s.db.measureWriteRate)
 	s.monitors.Go(s.retryFailedReads)
 	s.monitors.Go(s.mergeQuarantinedFiles)
 	if cfg.Backend == nil { // otherwise the database is not in the directory
@@ -144,6 +146,10 @@ func (s *Store) tryOpen(handles int) (err error) {
 	if s.cfg.stagger {
 		staggerCompactions(options, rand.IntN)
 	}
+	s.db.backlog.disk = s.db.disk
+	s.db.backlog.memtableBytes = int64(options.WriteBuffer)
+	s.db.backlog.intendedLevel1 = options.GetCompactionTotalSize(1)
+	s.db.disk.CompactAtFullSpeedIf(s.db.backlog.isUrgent)
 	lookupConfig := lookup.Config{
 		Disk:        s.db.disk,
 		KeySpace:    record.SpaceData,
@@ -151,6 +157,7 @@ func (s *Store) tryOpen(handles int) (err error) {
 		MaxTables:   maxOpenTables(handles) - options.OpenFilesCacheCapacity,
 		MaxBytes:    max(indexCacheFactor*s.cfg.CacheBytes, minIndexBytes),
 		Logger:      s.log,
+		OnLevels:    s.db.backlog.recordLevels,
 	}
 	s.db.DB, err = lookup.Open(lookupConfig, func() (*leveldb.DB, error) {
 		return s.openLevelDB(identity, options)
@@ -451,10 +458,11 @@ func databaseOptions(writeBuffer int, volumeBytes int64, handles int) *opt.Optio
 
 		// Level 0 collects about six memtables before it is compacted with all of level 1. More would
 		// reduce write amplification, but every listing and search reads a block of each of them.
-		// If compactions cannot keep up, level 0 may grow to 32 tables before writes slow down.
-		CompactionL0Trigger:    6,
-		WriteL0SlowdownTrigger: 32,
-		WriteL0PauseTrigger:    40,
+		CompactionL0Trigger: 6,
+
+		// goleveldb's own brakes stop all writers alike. Admission control keeps level 0 far below them.
+		WriteL0SlowdownTrigger: 2 * int(admission.StopsAll),
+		WriteL0PauseTrigger:    2 * int(admission.StopsAll),
 
 		// goleveldb multiplies the total size once per level, so level 1 has 256 MiB. With a larger
 		// level 1, compactions of level 0 are so slow that the next one is always due before anything

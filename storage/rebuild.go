@@ -94,6 +94,9 @@ func (m *MerkleTrees) rebuildOutdatedPartitions() error {
 			if err := m.markRebuilt(partition); err != nil {
 				return err
 			}
+			if err := m.db.admitIndexEntries(count); err != nil {
+				return err
+			}
 		}
 	}
 	if outdated > 0 && corruption == nil {

@@ -80,7 +80,7 @@ func (d *DiskSpace) writeTestFile(size int64) (err error) {
 }
 
 // monitor measures the volume regularly and after each journal rotation, until the store is closed.
-// It also sets the pace of compactions, and rewrites node.json every directory.RewriteInterval.
+// It also rewrites node.json every directory.RewriteInterval.
 func (d *DiskSpace) monitor() {
 	ticker := time.NewTicker(spaceCheckInterval)
 	defer ticker.Stop()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/storage/engine/disk"
 	"github.com/rondodb/rondo/storage/engine/lookup"
 )
@@ -51,6 +52,9 @@ type Stats struct {
 	CacheEntries uint64 // cached objects and keys known not to exist; 0 after Close
 	OpenTables   int    // for point lookups and by goleveldb; a table may count twice
 	Lookups      lookup.Stats
+
+	Backlog        admission.Backlog
+	BackgroundWait time.Duration // for which background work has waited for admission
 
 	Levels            []LSMLevelStats
 	WriteDelays       int64         // write groups that goleveldb has delayed
@@ -103,6 +107,8 @@ func (s *Store) Stats() Stats {
 		DiskBytes:      db.disk.JournalBytes(),
 		UncleanStart:   s.uncleanStart,
 		SkippedRecords: db.skippedRecords,
+		Backlog:        db.backlog.current(),
+		BackgroundWait: db.backgroundPacer.Waited(),
 		Full:           db.volume.isLow(),
 	}
 	stats.JournalSyncs, stats.OtherSyncs = db.disk.SyncLatencies()

@@ -52,7 +52,7 @@ func (d *Delivery) mergeObjects(ctx context.Context, layout *ring.Layout, object
 	results := make(response, len(objects))
 	task := d.config.Throttle.Begin(pacing.Repair)
 	for i, object := range objects {
-		if err := task.Yield(ctx); err != nil {
+		if err := task.YieldForWrite(ctx, 1, len(object.Data)); err != nil {
 			return nil, err
 		}
 		results[i] = d.receiveObject(layout, object)

@@ -128,7 +128,7 @@ func (p *Purger) purgeOnce(ctx context.Context) error {
 			return p.saveRecovered(ctx, key, values, "the bucket was created while this node was unreachable")
 		},
 		Pace: func() {
-			_ = task.Yield(ctx) // the store checks ctx
+			_ = task.YieldForWrite(ctx, 1, 0) // the store checks ctx
 			if time.Since(lastProgress) >= progressInterval {
 				lastProgress = time.Now()
 				p.config.Logger.Info("deleting the keys of dropped buckets", "remaining", p.config.Store.KeysToPurge())

@@ -20,8 +20,8 @@ const (
 	Repair
 )
 
-// guaranteedShare returns the least part of the time in which work of this priority runs.
-func (p Priority) guaranteedShare() float64 {
+// GuaranteedShare returns the least part of the time in which work of this priority runs.
+func (p Priority) GuaranteedShare() float64 {
 	switch p {
 	case Repair:
 		return 2.0 / 3
@@ -56,13 +56,17 @@ type Throttle struct {
 	// Pressure returns the ratio of the current to the usual latency of client requests, or at most 1 if
 	// there are none. It must be cheap to call.
 	Pressure func() float64
+
+	// Admit waits until the store can take so many keys, whose values have so many bytes together. If it is
+	// nil, the store always can.
+	Admit func(ctx context.Context, priority Priority, keys, bytes int) error
 }
 
 // Pause pauses after work that took the given time. It returns early with the error of ctx if that
 // ends.
 func (t Throttle) Pause(ctx context.Context, priority Priority, worked time.Duration) error {
 	pressure := max(t.Pressure(), 1)
-	slowdown := min(pressure*pressure, 1/priority.guaranteedShare())
+	slowdown := min(pressure*pressure, 1/priority.GuaranteedShare())
 	return Sleep(ctx, min(time.Duration(float64(worked)*(slowdown-1)), maxPause))
 }
 
@@ -90,5 +94,17 @@ func (t *Task) Yield(ctx context.Context) error {
 	runtime.Gosched()
 	err := t.throttle.Pause(ctx, t.priority, worked)
 	t.sliceStart = time.Now()
+	return err
+}
+
+// YieldForWrite is Yield between steps that write to the store. It also waits for Throttle.Admit, and
+// returns its error.
+func (t *Task) YieldForWrite(ctx context.Context, keys, bytes int) error {
+	if err := t.Yield(ctx); err != nil || t.throttle.Admit == nil {
+		return err
+	}
+	waitStart := time.Now()
+	err := t.throttle.Admit(ctx, t.priority, keys, bytes)
+	t.sliceStart = t.sliceStart.Add(time.Since(waitStart)) // waiting is not work
 	return err
 }

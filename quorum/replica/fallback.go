@@ -57,6 +57,9 @@ func (r *Replica) storeHint(own *ring.Layout, ringVersion uint64, n int, req *Fa
 	if err := r.store.CheckSpace(false); err != nil {
 		return err
 	}
+	if err := r.checkBacklog(len(req.Object)); err != nil {
+		return err
+	}
 
 	if err := r.store.AddHint(req.Owner, req.Key, req.Object); err != nil {
 		return fmt.Errorf("store hint: %w", r.store.ExplainFailure(err))

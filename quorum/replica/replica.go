@@ -3,6 +3,7 @@ package replica
 import (
 	"time"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -27,6 +28,9 @@ type Config struct {
 
 	// OutOfService reports whether the cluster continues without this node; nil means never.
 	OutOfService func() bool
+
+	// Backlog returns how far the compactions of the store are behind.
+	Backlog func() admission.Backlog
 
 	// Now returns the cluster time.
 	Now func() time.Time

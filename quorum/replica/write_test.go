@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -32,6 +33,7 @@ func TestRefusalOfAMergedRegisterMayBeApplied(t *testing.T) {
 	layout, err := ring.NewLayout("test", 16, []ring.Member{owner})
 	require.NoError(t, err)
 	r := New(Config{
+		Backlog:    func() admission.Backlog { return 0 },
 		Store:      &Store{Local: recoveringStore{}},
 		Membership: formerOwner{layout: layout},
 	})

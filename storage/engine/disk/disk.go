@@ -43,6 +43,7 @@ type Disk struct {
 	report          func(error)        // see New
 	allowCompaction func(int64) error  // see New
 	onEdit          func(ManifestEdit) // see OnManifestEdit
+	isUrgent        func() bool        // see CompactAtFullSpeedIf
 	syncDir         func() error
 	commit          groupCommit
 
@@ -86,6 +87,7 @@ func New(files storage.Storage, report func(error), allowCompaction func(bytes i
 		Unreadable:       make(chan *ReadError, 1),
 		report:           report,
 		allowCompaction:  allowCompaction,
+		isUrgent:         func() bool { return false },
 		syncDir:          func() error { return nil },
 		commit:           newGroupCommit(),
 		journalLimits:    map[storage.FileDesc]int64{},

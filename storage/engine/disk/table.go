@@ -88,11 +88,15 @@ func (t *tableFile) pace(n int) {
 	t.finishedWrites = finished
 }
 
+// CompactAtFullSpeedIf makes table writers work without pauses while isUrgent, which must be cheap,
+// returns true. It must be called before the database is opened.
+func (d *Disk) CompactAtFullSpeedIf(isUrgent func() bool) { d.isUrgent = isUrgent }
+
 // pauseAfter returns the pause after a slice of work. There is none while the store is opening or
-// closing, or if writes may be waiting for this table: when several are in progress, or none has
-// finished during the slice.
+// closing, while compactions are urgent, or if writes may be waiting for a flush: when several are in
+// progress, or none has finished during the slice.
 func (t *tableFile) pauseAfter(worked time.Duration, finishedWrites int64) time.Duration {
-	if !t.disk.serving.Load() {
+	if !t.disk.serving.Load() || t.disk.isUrgent() {
 		return 0
 	}
 	active := t.disk.activeWrites.Load()

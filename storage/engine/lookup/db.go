@@ -16,7 +16,7 @@ import (
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
-// Config configures a DB. All fields must be set.
+// Config configures a DB. All fields except OnLevels must be set.
 type Config struct {
 	Disk *disk.Disk
 
@@ -31,6 +31,9 @@ type Config struct {
 	// Beyond that, tables are closed, and reopened when they are needed.
 	MaxTables int
 	MaxBytes  int64
+
+	// OnLevels is called whenever the set of tables changes, also during Open. It must not block.
+	OnLevels func(level0Tables int, level1Bytes int64)
 
 	Logger *slog.Logger
 }

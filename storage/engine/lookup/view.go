@@ -99,6 +99,19 @@ func (db *DB) applyEdit(edit disk.ManifestEdit) {
 	for _, t := range obsolete {
 		db.tables.closeObsoleteTable(t)
 	}
+	if db.cfg.OnLevels != nil && len(levels) > 0 {
+		db.cfg.OnLevels(len(levels[0]), level1Bytes(levels))
+	}
+}
+
+func level1Bytes(levels [][]tableSpan) (bytes int64) {
+	if len(levels) < 2 {
+		return 0
+	}
+	for _, span := range levels[1] {
+		bytes += span.size
+	}
+	return bytes
 }
 
 // applyToLevels returns the levels after an edit, and the tables that they no longer contain, by file

@@ -1,0 +1,111 @@
+package storage
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/storage/engine/disk"
+)
+
+const (
+	// level1Tables is how many tables of level 0 a level 1 of its intended size counts as.
+	level1Tables = 8
+
+	// urgentBacklog is the backlog from which compactions run at full speed, well before writes wait for them.
+	urgentBacklog = admission.Paced / 2
+
+	// backlogPerManualFlush is what each memtable that fills during a manual compaction adds to the backlog.
+	backlogPerManualFlush = 8
+)
+
+// backlogMeter measures how far compactions are behind. It is safe for concurrent use.
+type backlogMeter struct {
+	// These are set before goleveldb is opened.
+	disk           *disk.Disk
+	memtableBytes  int64
+	intendedLevel1 int64 // in bytes
+
+	ofLevels    atomic.Int64          // the backlog, apart from manual compactions
+	manualSince atomic.Pointer[int64] // Disk.JournalOffset when a manual compaction began; nil if there is none
+	writeRate   atomic.Int64          // bytes that journals have recently received per second
+}
+
+// recordLevels takes the state after a flush or a compaction. Level 1 counts too, because a compaction of
+// level 0 only moves the work there. The deeper levels need not: goleveldb always compacts the level that
+// exceeds its size by the largest factor, so these two grow if a deeper one is behind.
+func (m *backlogMeter) recordLevels(level0Tables int, level1Bytes int64) {
+	level0 := int64(level0Tables)
+	level1 := level1Tables * level1Bytes / m.intendedLevel1
+	m.ofLevels.Store(max(level0, (level0+level1)/2))
+}
+
+func (m *backlogMeter) current() admission.Backlog {
+	backlog := admission.Backlog(m.ofLevels.Load())
+	since := m.manualSince.Load()
+	if since == nil {
+		return backlog
+	}
+	// Reclaiming space may slow heavy writers down, but is no reason to stop any write.
+	manual := admission.Backlog(backlogPerManualFlush * (m.disk.JournalOffset() - *since) / m.memtableBytes)
+	return max(backlog, min(manual, admission.StopsLarge-1))
+}
+
+func (m *backlogMeter) isUrgent() bool { return m.current() >= urgentBacklog }
+
+// compactManually compacts a range. goleveldb repeats that for every memtable that is flushed meanwhile,
+// and compacts nothing else. Writes therefore add to the backlog, until they are slow enough to let it end.
+func (d *database) compactManually(keys util.Range) error {
+	since := new(d.disk.JournalOffset())
+	d.backlog.manualSince.Store(since)
+	defer d.backlog.manualSince.CompareAndSwap(since, nil) // another one may be waiting for its turn
+	return d.CompactRange(keys)
+}
+
+// measureWriteRate updates backlogMeter.writeRate until the store is closed.
+func (d *database) measureWriteRate() {
+	for offset := d.disk.JournalOffset(); d.sleep(time.Second); offset = d.disk.JournalOffset() {
+		d.backlog.writeRate.Store(d.disk.JournalOffset() - offset)
+	}
+}
+
+// Backlog returns how far compactions are behind. The store itself delays no write of a caller, who
+// must therefore pass admission control first. Backlog is cheap, and never blocks.
+func (s *Store) Backlog() admission.Backlog { return s.db.backlog.current() }
+
+// AdmitBackground waits until background work may write so many keys, whose values have so many bytes
+// together. The caller must hold no lock that a client's request needs. The error is that of ctx, or
+// admission.ErrBehind.
+func (s *Store) AdmitBackground(ctx context.Context, priority pacing.Priority, keys, bytes int) error {
+	return s.db.admitBackground(ctx, priority, keys, bytes)
+}
+
+func (d *database) admitBackground(ctx context.Context, priority pacing.Priority, keys, bytes int) error {
+	rate := func() float64 {
+		backlog := d.backlog.current()
+		switch {
+		case d.isClosing():
+			return admission.Unlimited
+		case backlog >= admission.StopsAll:
+			return 0
+		}
+		// The rate of one flow alone would shrink with the number of heavy clients. The shares are halved
+		// so that they add up to less than 1, or background work would sustain its own rate.
+		share := priority.GuaranteedShare() / 2 * float64(d.backlog.writeRate.Load())
+		return max(backlog.Rate(), share)
+	}
+	err := d.backgroundPacer.Wait(ctx, admission.Flow{Class: int(priority)}, keys*admission.KeyOverhead+bytes, rate)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
+}
+
+// admitIndexEntries is admitBackground for the store's own tasks, which end when it closes.
+func (d *database) admitIndexEntries(count int) error {
+	return d.admitBackground(context.Background(), pacing.Maintenance, count, 0)
+}
