@@ -77,6 +77,11 @@ func writeCharts(dir string, r results) error {
 	if r.Recovery != nil {
 		builders[partRecovery] = func() (chart, error) { return recoveryChart(r.Recovery) }
 	}
+	if r.HeavyWriter != nil {
+		for _, run := range filter(r.HeavyWriter.Runs, heavyRun.hasChart) {
+			builders[partHeavyWriter] = func() (chart, error) { return heavyWriterChart(run), nil }
+		}
+	}
 	for name, build := range builders {
 		c, err := build()
 		if err != nil {

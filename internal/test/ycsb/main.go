@@ -13,6 +13,7 @@
 //   - large.go, batches.go, container.go, page_cache.go: the parts with the large data set
 //   - recovery.go, recovery_report.go: ring changes and catching up, under load
 //   - scale_out.go, scale_out_report.go: clusters of several sizes
+//   - uploads.go, heavy_writer.go, heavy_writer_report.go: heavy writers beside a light client
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
 //   - cluster.go, rondo.go, etcd.go, gateway.go: the systems and their bindings
 //   - usage.go: CPU time, memory and profiles
@@ -73,6 +74,7 @@ Parts with -large-records, which are loaded once:
 Parts that measure only Rondo:
   scale-out      workloads A and C on 3, 6 and 12 nodes with the same CPU limit; needs Docker
   recovery       the time of each of -events under each of -loads, with -large-records
+  heavy-writer   small requests beside each of -uploads, on each of -nodes
 
 Flags:
 `
@@ -88,13 +90,15 @@ const (
 	partContainer  = "container"
 	partScaleOut   = "scale-out"
 	partRecovery   = "recovery"
+
+	partHeavyWriter = "heavy-writer"
 )
 
 // The parts by their data set, in the order in which they run.
 var (
 	smallParts = []string{partThroughput, partLatency, partKill}
 	largeParts = []string{partLarge, partTail, partSmallCache, partContainer}
-	allParts   = slices.Concat(smallParts, []string{partScaleOut, partRecovery}, largeParts)
+	allParts   = slices.Concat(smallParts, []string{partScaleOut, partRecovery, partHeavyWriter}, largeParts)
 )
 
 // options holds the flags.
@@ -119,6 +123,12 @@ type options struct {
 	events       []string
 	loads        []string
 	awayDuration time.Duration
+
+	nodes          []int
+	uploads        []string
+	uploadDuration time.Duration
+	sharedBucket   bool
+	otherBinary    string // "" = no comparison
 
 	rondoBinary string
 	etcdBinary  string
@@ -180,7 +190,9 @@ func measure(ctx context.Context, opts options) error {
 	if err != nil {
 		return err
 	}
+	failedSmall := false
 	report := func(measured results) error {
+		failedSmall = failedSmall || measured.hasFailedSmallRequests()
 		for _, section := range measured.sections() {
 			fmt.Printf("\n%s\n", section.markdown)
 		}
@@ -217,10 +229,20 @@ func measure(ctx context.Context, opts options) error {
 			return err
 		}
 	}
-	if !opts.selects(largeParts...) {
-		return nil
+	if opts.selects(partHeavyWriter) {
+		if err := measureHeavyWriter(ctx, opts, setting, report); err != nil {
+			return fmt.Errorf("part %s: %w", partHeavyWriter, err)
+		}
 	}
-	return measureLarge(ctx, opts, setting, report)
+	if opts.selects(largeParts...) {
+		if err := measureLarge(ctx, opts, setting, report); err != nil {
+			return err
+		}
+	}
+	if failedSmall {
+		return errors.New("requests of the light client have failed")
+	}
+	return nil
 }
 
 func parseFlags(args []string) (options, error) {
@@ -236,6 +258,11 @@ func parseFlags(args []string) (options, error) {
 	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
 	events := flags.String("events", strings.Join(allEvents, ","), "events of the recovery part; the removal undoes the join, so they need each other")
 	loads := flags.String("loads", strings.Join(allLoads, ","), "client loads of the recovery part; half is half of the highest rate")
+	nodes := flags.String("nodes", "1,3,5", "cluster sizes of the heavy-writer part")
+	uploads := flags.String("uploads", strings.Join(allUploads, ","), "values of the heavy-writer part; 1kb is sent in batches, and zeros has 16 MiB")
+	flags.DurationVar(&opts.uploadDuration, "upload-duration", 2*time.Minute, "how long to measure each of -uploads on each of -nodes")
+	flags.BoolVar(&opts.sharedBucket, "shared-bucket", false, "let the light client use the bucket of the heavy writers")
+	flags.StringVar(&opts.otherBinary, "other-rondo", "", "`path` of an earlier Rondo binary to compare with, in the heavy-writer part")
 	flags.DurationVar(&opts.awayDuration, "away-duration", time.Minute, "how long a node is down before it catches up, in the recovery part")
 	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records or in the scale-out part, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB in the small data set")
@@ -268,6 +295,8 @@ func parseFlags(args []string) (options, error) {
 		return opts, errors.New("-duration, -write-duration, -tail-duration and -away-duration must be at least 1s")
 	case opts.scaleDuration < time.Second:
 		return opts, errors.New("-scale-duration must be at least 1s")
+	case opts.uploadDuration < pointSeconds*time.Second:
+		return opts, fmt.Errorf("-upload-duration must be at least %ds", pointSeconds)
 	case opts.save && opts.profileDir != "":
 		return opts, errors.New("profiling slows the systems down, so -profiles cannot be combined with -save")
 	}
@@ -293,7 +322,15 @@ func parseFlags(args []string) (options, error) {
 	if err != nil {
 		return opts, err
 	}
-	opts.rates, err = parseRates(*rates)
+	opts.uploads, err = parseSelection("-uploads", *uploads, allUploads)
+	if err != nil {
+		return opts, err
+	}
+	opts.nodes, err = parseNumbers("-nodes", *nodes)
+	if err != nil {
+		return opts, err
+	}
+	opts.rates, err = parseNumbers("-rates", *rates)
 	if err != nil {
 		return opts, err
 	}
@@ -318,6 +355,12 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 		"events":         {partRecovery},
 		"loads":          {partRecovery},
 		"away-duration":  {partRecovery},
+
+		"nodes":           {partHeavyWriter},
+		"uploads":         {partHeavyWriter},
+		"upload-duration": {partHeavyWriter},
+		"shared-bucket":   {partHeavyWriter},
+		"other-rondo":     {partHeavyWriter},
 	}
 	var errs []error
 	flags.Visit(func(f *flag.Flag) {
@@ -352,16 +395,16 @@ func parseSelection(flagName, list string, choices []string) ([]string, error) {
 	return filter(choices, func(choice string) bool { return slices.Contains(named, choice) }), nil
 }
 
-// parseRates returns the distinct rates of a comma-separated list, in ascending order.
-func parseRates(list string) ([]int, error) {
-	var rates []int
+// parseNumbers returns the distinct numbers of a comma-separated list, in ascending order.
+func parseNumbers(flagName, list string) ([]int, error) {
+	var numbers []int
 	for text := range strings.SplitSeq(list, ",") {
-		rate, err := strconv.Atoi(text)
-		if err != nil || rate < 1 {
-			return nil, fmt.Errorf("-rates: %q is not a positive whole number", text)
+		number, err := strconv.Atoi(text)
+		if err != nil || number < 1 {
+			return nil, fmt.Errorf("%s: %q is not a positive whole number", flagName, text)
 		}
-		rates = append(rates, rate)
+		numbers = append(numbers, number)
 	}
-	slices.Sort(rates)
-	return slices.Compact(rates), nil
+	slices.Sort(numbers)
+	return slices.Compact(numbers), nil
 }

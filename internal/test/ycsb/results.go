@@ -36,10 +36,17 @@ type results struct {
 	Container  *part[containerRun]  `json:"container,omitempty"`
 
 	Recovery *part[recoveryRun] `json:"recovery,omitempty"`
+
+	HeavyWriter *part[heavyRun] `json:"heavy_writer,omitempty"`
 }
 
-// part holds the runs of one invocation, in the order of their rounds. It is always replaced as a
-// whole, because only runs of the same round can be compared.
+// hasFailedSmallRequests ignores the build that is only there for comparison.
+func (r results) hasFailedSmallRequests() bool {
+	return r.HeavyWriter != nil && slices.ContainsFunc(r.HeavyWriter.Runs, func(run heavyRun) bool { return run.Current.FailedSmall > 0 })
+}
+
+// part holds the runs of one invocation, in the order of their rounds. It is replaced as a whole,
+// because only runs of the same round can be compared. The exception is in mergeHeavyRuns.
 type part[Run any] struct {
 	Setting setting `json:"setting"`
 	Runs    []Run   `json:"runs"`
@@ -153,6 +160,7 @@ func publish(docsDir string, measured results) error {
 	saved.SmallCache = cmp.Or(measured.SmallCache, saved.SmallCache)
 	saved.Container = cmp.Or(measured.Container, saved.Container)
 	saved.Recovery = cmp.Or(measured.Recovery, saved.Recovery)
+	saved.HeavyWriter = mergeHeavyRuns(measured.HeavyWriter, saved.HeavyWriter)
 	if saved == (results{}) {
 		return fmt.Errorf("%s has no results; measure them with -save", filepath.Join(docsDir, resultsFile))
 	}

@@ -125,6 +125,8 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		ScaleOut: scaleRuns(),
 		Recovery: recoveryRuns(),
 
+		HeavyWriter: &part[heavyRun]{Runs: []heavyRun{{Nodes: 3, Load: "1mib", Current: trafficRun{Rates: []float64{30}, Slowest: []float64{80}}}}},
+
 		Large:      largeRuns(),
 		Tail:       tailRuns(),
 		SmallCache: largeRuns(),

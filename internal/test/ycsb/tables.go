@@ -60,6 +60,9 @@ func (r results) sections() []section {
 	if r.Recovery != nil {
 		sections = append(sections, section{partRecovery, recoveryTables(r.Recovery.Runs) + "\n" + r.Recovery.Setting.sentence()})
 	}
+	if r.HeavyWriter != nil {
+		sections = append(sections, section{partHeavyWriter, heavyWriterTable(r.HeavyWriter.Runs) + "\n" + r.HeavyWriter.Setting.machineSentence()})
+	}
 	return sections
 }
 
