@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -181,8 +179,6 @@ func (t *traffic) observe(ctx context.Context, c cluster, second int) error {
 	return nil
 }
 
-var writeDelayPattern = regexp.MustCompile(`\nrondo_leveldb_write_delay_seconds_total (\S+)`)
-
 // readLevels returns the number of tables in each level, and for how long goleveldb has delayed writes.
 func readLevels(ctx context.Context, n node) (tables []int, delaySeconds float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stallLimit)
@@ -199,11 +195,7 @@ func readLevels(ctx context.Context, n node) (tables []int, delaySeconds float64
 		}
 		tables = append(tables, count)
 	}
-	match := writeDelayPattern.FindStringSubmatch(page)
-	if match == nil {
-		return nil, 0, fmt.Errorf("the metrics of %s lack the write delay", n.name)
-	}
-	delaySeconds, err = strconv.ParseFloat(match[1], 64)
+	delaySeconds, err = floatAfter(page, "rondo_leveldb_write_delay_seconds_total")
 	return tables, delaySeconds, err
 }
 

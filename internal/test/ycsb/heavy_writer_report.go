@@ -76,7 +76,7 @@ func (r heavyRun) hasChart() bool { return r.Nodes == 3 && r.Load == "1mib" && !
 
 func heavyWriterChart(r heavyRun) chart {
 	rate := newPlot("Time (s)", "Uploads (MB/s)")
-	latency := newPlot("Time (s)", "Slowest small write (ms, logarithmic)")
+	latency := newPlot("Time (s)", "Slowest small write (ms)")
 	c := chart{title: "Uploads of 1 MiB to three nodes, beside 50 small writes a second", plots: []*plot.Plot{rate, latency}}
 	builds := []struct {
 		label string

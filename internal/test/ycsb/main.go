@@ -14,6 +14,7 @@
 //   - recovery.go, recovery_report.go: ring changes and catching up, under load
 //   - scale_out.go, scale_out_report.go: clusters of several sizes
 //   - uploads.go, heavy_writer.go, heavy_writer_report.go: heavy writers beside a light client
+//   - beyond_memory.go: a node with more data than memory, and its copy
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
 //   - cluster.go, rondo.go, etcd.go, gateway.go: the systems and their bindings
 //   - usage.go: CPU time, memory and profiles
@@ -75,6 +76,7 @@ Parts that measure only Rondo:
   scale-out      workloads A and C on 3, 6 and 12 nodes with the same CPU limit; needs Docker
   recovery       the time of each of -events under each of -loads, with -large-records
   heavy-writer   small requests beside each of -uploads, on each of -nodes
+  beyond-memory  small requests while one node is loaded with -gigabytes, and copied to a second
 
 Flags:
 `
@@ -91,14 +93,15 @@ const (
 	partScaleOut   = "scale-out"
 	partRecovery   = "recovery"
 
-	partHeavyWriter = "heavy-writer"
+	partHeavyWriter  = "heavy-writer"
+	partBeyondMemory = "beyond-memory"
 )
 
 // The parts by their data set, in the order in which they run.
 var (
 	smallParts = []string{partThroughput, partLatency, partKill}
 	largeParts = []string{partLarge, partTail, partSmallCache, partContainer}
-	allParts   = slices.Concat(smallParts, []string{partScaleOut, partRecovery, partHeavyWriter}, largeParts)
+	allParts   = slices.Concat(smallParts, []string{partScaleOut, partRecovery, partHeavyWriter, partBeyondMemory}, largeParts)
 )
 
 // options holds the flags.
@@ -129,6 +132,7 @@ type options struct {
 	uploadDuration time.Duration
 	sharedBucket   bool
 	otherBinary    string // "" = no comparison
+	gigabytes      int
 
 	rondoBinary string
 	etcdBinary  string
@@ -234,6 +238,11 @@ func measure(ctx context.Context, opts options) error {
 			return fmt.Errorf("part %s: %w", partHeavyWriter, err)
 		}
 	}
+	if opts.selects(partBeyondMemory) {
+		if err := measureBeyondMemory(ctx, opts, setting, report); err != nil {
+			return fmt.Errorf("part %s: %w", partBeyondMemory, err)
+		}
+	}
 	if opts.selects(largeParts...) {
 		if err := measureLarge(ctx, opts, setting, report); err != nil {
 			return err
@@ -263,6 +272,7 @@ func parseFlags(args []string) (options, error) {
 	flags.DurationVar(&opts.uploadDuration, "upload-duration", 2*time.Minute, "how long to measure each of -uploads on each of -nodes")
 	flags.BoolVar(&opts.sharedBucket, "shared-bucket", false, "let the light client use the bucket of the heavy writers")
 	flags.StringVar(&opts.otherBinary, "other-rondo", "", "`path` of an earlier Rondo binary to compare with, in the heavy-writer part")
+	flags.IntVar(&opts.gigabytes, "gigabytes", 25, "GB of values in the beyond-memory part")
 	flags.DurationVar(&opts.awayDuration, "away-duration", time.Minute, "how long a node is down before it catches up, in the recovery part")
 	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records or in the scale-out part, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB in the small data set")
@@ -287,8 +297,8 @@ func parseFlags(args []string) (options, error) {
 	switch {
 	case flags.NArg() > 0:
 		return opts, fmt.Errorf("unexpected argument %q; see -h", flags.Arg(0))
-	case min(opts.rounds, opts.largeRounds, opts.threads) < 1:
-		return opts, errors.New("-rounds, -large-rounds and -threads must be at least 1")
+	case min(opts.rounds, opts.largeRounds, opts.threads, opts.gigabytes) < 1:
+		return opts, errors.New("-rounds, -large-rounds, -threads and -gigabytes must be at least 1")
 	case min(opts.records, opts.largeRecords) < 100:
 		return opts, errors.New("-records and -large-records must be at least 100")
 	case min(opts.duration, opts.writeDuration, opts.tailDuration, opts.awayDuration) < time.Second:
@@ -361,6 +371,7 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 		"upload-duration": {partHeavyWriter},
 		"shared-bucket":   {partHeavyWriter},
 		"other-rondo":     {partHeavyWriter},
+		"gigabytes":       {partBeyondMemory},
 	}
 	var errs []error
 	flags.Visit(func(f *flag.Flag) {

@@ -37,11 +37,15 @@ type results struct {
 
 	Recovery *part[recoveryRun] `json:"recovery,omitempty"`
 
-	HeavyWriter *part[heavyRun] `json:"heavy_writer,omitempty"`
+	HeavyWriter  *part[heavyRun] `json:"heavy_writer,omitempty"`
+	BeyondMemory *part[fillRun]  `json:"beyond_memory,omitempty"`
 }
 
 // hasFailedSmallRequests ignores the build that is only there for comparison.
 func (r results) hasFailedSmallRequests() bool {
+	if r.BeyondMemory != nil && slices.ContainsFunc(r.BeyondMemory.Runs, func(run fillRun) bool { return run.FailedSmall > 0 }) {
+		return true
+	}
 	return r.HeavyWriter != nil && slices.ContainsFunc(r.HeavyWriter.Runs, func(run heavyRun) bool { return run.Current.FailedSmall > 0 })
 }
 
@@ -161,6 +165,7 @@ func publish(docsDir string, measured results) error {
 	saved.Container = cmp.Or(measured.Container, saved.Container)
 	saved.Recovery = cmp.Or(measured.Recovery, saved.Recovery)
 	saved.HeavyWriter = mergeHeavyRuns(measured.HeavyWriter, saved.HeavyWriter)
+	saved.BeyondMemory = cmp.Or(measured.BeyondMemory, saved.BeyondMemory)
 	if saved == (results{}) {
 		return fmt.Errorf("%s has no results; measure them with -save", filepath.Join(docsDir, resultsFile))
 	}

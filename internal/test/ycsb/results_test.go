@@ -125,7 +125,8 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		ScaleOut: scaleRuns(),
 		Recovery: recoveryRuns(),
 
-		HeavyWriter: &part[heavyRun]{Runs: []heavyRun{{Nodes: 3, Load: "1mib", Current: trafficRun{Rates: []float64{30}, Slowest: []float64{80}}}}},
+		HeavyWriter:  &part[heavyRun]{Runs: []heavyRun{{Nodes: 3, Load: "1mib", Current: trafficRun{Rates: []float64{30}, Slowest: []float64{80}}}}},
+		BeyondMemory: &part[fillRun]{Runs: []fillRun{{Phase: "Load", ValueBytes: 1e9, Tables: []int{4, 30}}}},
 
 		Large:      largeRuns(),
 		Tail:       tailRuns(),

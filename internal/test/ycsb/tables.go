@@ -63,6 +63,9 @@ func (r results) sections() []section {
 	if r.HeavyWriter != nil {
 		sections = append(sections, section{partHeavyWriter, heavyWriterTable(r.HeavyWriter.Runs) + "\n" + r.HeavyWriter.Setting.machineSentence()})
 	}
+	if r.BeyondMemory != nil {
+		sections = append(sections, section{partBeyondMemory, beyondMemoryTables(r.BeyondMemory.Runs) + "\n" + r.BeyondMemory.Setting.machineSentence()})
+	}
 	return sections
 }
 
@@ -231,11 +234,7 @@ func (r tailRun) latencies() []float64 {
 func containerTable(runs []containerRun) string {
 	t := newTable("Memory limit (MiB)", "Peak resident memory of each node (MiB)", "Compactions", "Keys backed up", "Failed")
 	for _, r := range runs {
-		var peaks []string
-		for _, peak := range r.PeakMiB {
-			peaks = append(peaks, strconv.Itoa(peak))
-		}
-		t.row(formatCount(containerMiB), strings.Join(peaks, ", "), formatCount(float64(r.Compactions)), formatCount(float64(r.BackupKeys)), formatCount(float64(r.Failed)))
+		t.row(formatCount(containerMiB), formatList(r.PeakMiB), formatCount(float64(r.Compactions)), formatCount(float64(r.BackupKeys)), formatCount(float64(r.Failed)))
 	}
 	return t.String()
 }
@@ -368,6 +367,14 @@ func killTable(runs []killRun) string {
 		)
 	}
 	return t.String()
+}
+
+func formatList(numbers []int) string {
+	var texts []string
+	for _, number := range numbers {
+		texts = append(texts, strconv.Itoa(number))
+	}
+	return strings.Join(texts, ", ")
 }
 
 // formatRatio rounds down, so that rounding never favors Rondo.

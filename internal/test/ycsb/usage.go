@@ -104,12 +104,18 @@ func readMemoryMiB(c cluster, field string) ([]int, error) {
 	return sizes, nil
 }
 
-// numberAfter returns the second word of the line whose first word is name.
+// numberAfter is floatAfter for whole numbers, which metrics show with an exponent from a million.
 func numberAfter(text, name string) (int, error) {
+	number, err := floatAfter(text, name)
+	return int(number), err
+}
+
+// floatAfter returns the second word of the line whose first word is name.
+func floatAfter(text, name string) (float64, error) {
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)
 		if len(words) >= 2 && words[0] == name {
-			return strconv.Atoi(words[1])
+			return strconv.ParseFloat(words[1], 64)
 		}
 	}
 	return 0, fmt.Errorf("no line begins with %s", name)
