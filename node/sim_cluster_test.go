@@ -32,6 +32,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/gossip"
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/internal/test/poll"
@@ -118,6 +119,7 @@ type simHost struct {
 	boots             int
 	dir               string
 	disk              *memdisk.Disk
+	extraBacklog      atomic.Int64 // added to the compaction backlog for the writes of clients
 	saved             *simSnapshot
 	id                ring.NodeID
 	formerIDs         []ring.NodeID // the node's IDs before its disk was wiped
@@ -510,6 +512,7 @@ func (s *simulation) open(h *simHost) error {
 						*c = heldPeers{Transport: *c, held: repair.held}
 					}
 				case *quorum.Config:
+					c.Backlog = h.withExtraBacklog(c.Backlog)
 					c.ReadsPerCheckCall = s.readsPerCheckCall
 					c.MinDistributedSize = s.minDistributedSize
 					c.Observer = resendCounter{Observer: c.Observer, s: s}
@@ -518,6 +521,7 @@ func (s *simulation) open(h *simHost) error {
 						s.adjustTxns(h, c)
 					}
 				case *peer.Config:
+					c.Backlog = h.withExtraBacklog(c.Backlog)
 					c.Dial = s.dialPeer(handle)
 					c.Rand = rand.New(rand.NewPCG(seed, 2))
 				case *gossip.Config:
@@ -918,4 +922,8 @@ func simDir(t interface {
 		}
 	})
 	return dir
+}
+
+func (h *simHost) withExtraBacklog(measured func() admission.Backlog) func() admission.Backlog {
+	return func() admission.Backlog { return measured() + admission.Backlog(h.extraBacklog.Load()) }
 }

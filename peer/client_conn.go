@@ -122,7 +122,7 @@ func (c *clientConn) closeWhenDrained(now int64) {
 }
 
 // tick expires calls, appending them to failed, and pings an idle connection. active reports
-// whether a ping, the dial or a call other than a long poll is still pending.
+// whether a ping, the dial or a call other than a long poll is still pending, or a ping is due soon.
 func (c *clientConn) tick(now int64, failed []failedCall) (active bool, _ []failedCall) {
 	c.mu.Lock()
 	if c.closed {
@@ -140,7 +140,12 @@ func (c *clientConn) tick(now int64, failed []failedCall) (active bool, _ []fail
 		c.pingSentAt = 0 // any traffic counts as a response to the ping
 	}
 	callsStalled := c.activeCalls() > 0 && now-max(lastActivity, c.pendingSince) >= int64(pingAfter)
-	idle := now-lastActivity >= int64(idlePingInterval)
+	interval := idlePingInterval
+	hasBacklog := c.link.client.config.PeerBacklogs.Of(c.link.id) > 0
+	if hasBacklog {
+		interval = backlogPingInterval
+	}
+	idle := now-lastActivity >= int64(interval)
 	switch {
 	case c.pingSentAt != 0:
 		if now-c.pingSentAt >= int64(pingTimeout) {
@@ -154,7 +159,7 @@ func (c *clientConn) tick(now int64, failed []failedCall) (active bool, _ []fail
 		c.flushAndUnlock()
 		return true, failed
 	}
-	active = c.activeCalls() > 0 || c.pingSentAt != 0
+	active = c.activeCalls() > 0 || c.pingSentAt != 0 || hasBacklog
 	c.mu.Unlock()
 	return active, failed
 }

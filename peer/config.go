@@ -71,6 +71,9 @@ const (
 	idlePingInterval = 2 * time.Second  // between pings on an idle connection
 	idleTimeout      = 20 * time.Second // time without traffic, not even a ping, before a server closes the connection
 
+	// backlogPingInterval replaces idlePingInterval while writes may be waiting for the peer's backlog to fall.
+	backlogPingInterval = 100 * time.Millisecond
+
 	// replaceGracePeriod is how long calls may continue on a connection that is no longer
 	// Identity.Current. Servers wait twice as long for the client to replace it.
 	replaceGracePeriod = 10 * time.Second

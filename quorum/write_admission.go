@@ -97,6 +97,28 @@ func (a *writeAdmission) backlogFor(t *target) admission.Backlog {
 	return max(backlog, min(a.backlogOf(t.replicas[leader]), admission.StopsAll-1))
 }
 
+// maxStragglerPenalty is how much the slowest replica can add to the backlog that sets a write's rate.
+const maxStragglerPenalty admission.Backlog = 9
+
+// rateFor returns the bytes per second for a flow, or 0 if its next write must not start.
+func (a *writeAdmission) rateFor(t *target, bytes int) float64 {
+	backlog := a.backlogFor(t)
+	if !backlog.AllowsStart(bytes) {
+		return 0
+	}
+	if backlog < admission.Paced {
+		return admission.Unlimited
+	}
+
+	// Equal replicas take turns at being behind, and would each miss writes that must then be repaired.
+	// Waiting for them costs little, because the quorum has enough to compact meanwhile.
+	var highest admission.Backlog
+	for _, id := range t.replicas {
+		highest = max(highest, a.backlogOf(id))
+	}
+	return max(backlog, min(highest, backlog+maxStragglerPenalty, admission.StopsLarge)).Rate()
+}
+
 // prefersOtherOwner reports whether this node is a slow replica, which should leave a write to the others.
 // As its coordinator, it would have to store it.
 func (a *writeAdmission) prefersOtherOwner(t *target) bool {
@@ -190,13 +212,7 @@ func (t *Ticket) await(ctx context.Context) *request.Error {
 	defer cancelHalf()
 
 	for bucket, d := range t.byBucket {
-		rate := func() float64 {
-			backlog := a.backlogFor(d.slowest)
-			if !backlog.AllowsStart(d.bytes) {
-				return 0
-			}
-			return backlog.Rate()
-		}
+		rate := func() float64 { return a.rateFor(d.slowest, d.bytes) }
 		if a.pacer.Wait(ctx, d.flow, d.bytes, rate) != nil {
 			return a.refuse(bucket)
 		}

@@ -19,7 +19,11 @@ const (
 	// urgentBacklog is the backlog from which compactions run at full speed, well before writes wait for them.
 	urgentBacklog = admission.Paced / 2
 
-	// backlogPerManualFlush is what each memtable that fills during a manual compaction adds to the backlog.
+	// backlogAtFullMemtable is the backlog when a memtable has filled before the previous one is flushed.
+	// All writes would then wait for the flush.
+	backlogAtFullMemtable = 45
+
+	// backlogPerManualFlush is the backlog for each memtable that fills during a manual compaction.
 	backlogPerManualFlush = 8
 )
 
@@ -30,7 +34,7 @@ type backlogMeter struct {
 	memtableBytes  int64
 	intendedLevel1 int64 // in bytes
 
-	ofLevels    atomic.Int64          // the backlog, apart from manual compactions
+	ofLevels    atomic.Int64          // the backlog, apart from flushes and manual compactions
 	manualSince atomic.Pointer[int64] // Disk.JournalOffset when a manual compaction began; nil if there is none
 	writeRate   atomic.Int64          // bytes that journals have recently received per second
 }
@@ -45,14 +49,12 @@ func (m *backlogMeter) recordLevels(level0Tables int, level1Bytes int64) {
 }
 
 func (m *backlogMeter) current() admission.Backlog {
-	backlog := admission.Backlog(m.ofLevels.Load())
-	since := m.manualSince.Load()
-	if since == nil {
-		return backlog
+	temporary := backlogAtFullMemtable * m.disk.BytesDuringFlush() / m.memtableBytes
+	if since := m.manualSince.Load(); since != nil {
+		temporary = max(temporary, backlogPerManualFlush*(m.disk.JournalOffset()-*since)/m.memtableBytes)
 	}
-	// Reclaiming space may slow heavy writers down, but is no reason to stop any write.
-	manual := admission.Backlog(backlogPerManualFlush * (m.disk.JournalOffset() - *since) / m.memtableBytes)
-	return max(backlog, min(manual, admission.StopsLarge-1))
+	// Flushes and manual compactions may slow heavy writers down, but are no reason to stop any write.
+	return max(admission.Backlog(m.ofLevels.Load()), min(admission.Backlog(temporary), admission.StopsLarge-1))
 }
 
 func (m *backlogMeter) isUrgent() bool { return m.current() >= urgentBacklog }

@@ -70,6 +70,8 @@ type Disk struct {
 	uncommittedTableBytes atomic.Int64 // written to tables since the last manifest record
 	manifestBytes         atomic.Int64 // written to manifests since the start
 
+	filledDuringFlush atomic.Pointer[journal] // the newest journal; nil unless the previous memtable is being flushed
+
 	journalSyncs histogram     // latency of fsyncs of journals
 	otherSyncs   histogram     // latency of fsyncs of tables, manifests, the directory and probes
 	journalOps   stallDetector // operations on journals; other fsyncs may be slow, and no request waits for them
@@ -203,6 +205,9 @@ func (d *Disk) createJournal(fd storage.FileDesc) (storage.Writer, error) {
 	d.mu.Lock()
 	d.openJournals = append(d.openJournals, created)
 	d.journalSizes[fd.Num] = 0
+	if d.serving.Load() {
+		d.filledDuringFlush.Store(created)
+	}
 	d.mu.Unlock()
 	d.newestJournal.Store(fd.Num)
 	return created, nil
@@ -210,6 +215,9 @@ func (d *Disk) createJournal(fd storage.FileDesc) (storage.Writer, error) {
 
 // Remove deletes a file, or quarantines it if it could not be read completely.
 func (d *Disk) Remove(fd storage.FileDesc) error {
+	if fd.Type == storage.TypeJournal { // its memtable has been flushed
+		d.filledDuringFlush.Store(nil)
+	}
 	if err := d.Failure(); err != nil {
 		return err
 	}
@@ -310,6 +318,15 @@ func (d *Disk) isFlushingMemtable() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.journalSizes) > 1
+}
+
+// BytesDuringFlush returns how many bytes were written since the current flush of a memtable began, or 0
+// if there is none. It takes no lock.
+func (d *Disk) BytesDuringFlush() int64 {
+	if newest := d.filledDuringFlush.Load(); newest != nil {
+		return newest.written.Load()
+	}
+	return 0
 }
 
 // DroppedRecordMessages returns the first of goleveldb's log messages about records that it dropped
