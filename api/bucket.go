@@ -69,6 +69,9 @@ type Buckets struct {
 	WithoutSettings []string `json:"without_settings"`
 	// Estimates has the size of every bucket that has keys.
 	Estimates map[string]BucketSize `json:"estimates"`
+	// Generations has a number for each listed bucket, which changes when the bucket is dropped. Otherwise it
+	// changes only while the bucket has no keys. The number 0 is omitted.
+	Generations map[string]uint64 `json:"generations,omitempty"`
 	// Partial means that no read quorum has confirmed the list, so buckets may be missing, and their
 	// settings may be outdated.
 	Partial bool `json:"partial,omitempty"`

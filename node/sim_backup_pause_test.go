@@ -63,8 +63,8 @@ func TestConsistentBackupWithoutLinearizableBucketsDoesNotPause(t *testing.T) {
 		assert.True(t, saved.Consistent)
 
 		b.afterPages = []func(){func() { b.createBucket("z", linearizableSettings) }}
-		_, err := b.run(newSimLocation())
-		assert.ErrorContains(t, err, "bucket z: it was dropped or created")
+		saved, _ = b.backUpTo(newSimLocation())
+		assert.Equal(t, []string{"z"}, saved.Dropped)
 	})
 }
 

@@ -52,6 +52,10 @@ type Backup struct {
 	Buckets map[string]api.Bucket `json:"buckets"` // settings, by name
 	Ranges  []Range               `json:"ranges"`
 
+	// Dropped names the buckets that were dropped before all their keys were read. Ranges may hold and
+	// count some of those keys, which readers skip.
+	Dropped []string `json:"dropped,omitempty"`
+
 	Encrypted bool  `json:"encrypted,omitempty"` // whether the data files are encrypted
 	Users     *File `json:"users,omitempty"`     // a JSON array of api.User; nil = not backed up
 
@@ -144,6 +148,9 @@ func (b *Backup) Warnings() (warnings []string) {
 	}
 	if b.MaySplitTransactions {
 		warnings = append(warnings, fmt.Sprintf("the backup of %s may hold part of a transaction: it was not made as a consistent backup", b.Name()))
+	}
+	for _, name := range b.Dropped {
+		warnings = append(warnings, fmt.Sprintf("the backup of %s lacks bucket %s, which was dropped or recreated meanwhile", b.Name(), name))
 	}
 	return warnings
 }

@@ -93,6 +93,7 @@ func (r *Reader) ForEachBatch(ctx context.Context, keyRange *Range, process func
 			}
 		}
 		clear(batch) // frees the text before the last batch is processed
+		objects = slices.DeleteFunc(objects, func(o api.Object) bool { return slices.Contains(r.backup.Dropped, o.Bucket) })
 		if err := process(objects); err != nil {
 			return err
 		}

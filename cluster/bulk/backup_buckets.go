@@ -27,6 +27,14 @@ func (b *Backup) listBuckets(ctx context.Context) (*api.Buckets, error) {
 	return listing, err
 }
 
+func (b *Backup) listBucketsWithRetries(ctx context.Context) (listing *api.Buckets, err error) {
+	err = b.newRetrier().do(ctx, func() (err error) {
+		listing, err = b.listBuckets(ctx)
+		return err
+	})
+	return listing, err
+}
+
 // listReadableBuckets lists the buckets once all that are backed up have their quorums. Otherwise each
 // attempt would upload the other buckets in vain.
 func (b *Backup) listReadableBuckets(ctx context.Context) (listing *api.Buckets, err error) {
@@ -149,10 +157,7 @@ func (b *Backup) writeBucketsConsistently(ctx context.Context, abort context.Can
 	var plan *readPlan
 	err := b.engine.whileWritesPaused(ctx, abort, b.options.MaxPause, func() error {
 		// A list or digests from before the pause could miss one part of a transaction.
-		err := b.newRetrier().do(ctx, func() (err error) {
-			listing, err = b.listBuckets(ctx)
-			return err
-		})
+		listing, err := b.listBucketsWithRetries(ctx)
 		if err != nil {
 			return err
 		}
@@ -176,14 +181,39 @@ func (b *Backup) writeBucketsConsistently(ctx context.Context, abort context.Can
 	return b.recordDigests(ctx, plan)
 }
 
+// writeBuckets adds buckets to the writer, except for those that a drop keeps it from reading to their end.
 func (b *Backup) writeBuckets(ctx context.Context, plan *readPlan, names []string) error {
 	retries := b.newRetrier()
 	for _, name := range names {
-		if err := b.writeBucket(ctx, retries, plan, name); err != nil {
+		keys := b.writer.Keys.Load()
+		bytes := b.writer.Bytes.Load()
+		err := b.writeBucket(ctx, retries, plan, name)
+		if err == nil {
+			continue
+		}
+		mayBeDropped := errors.Is(err, errRecreated) || hasCode(err, api.CodeInvalidArgument)
+		if !mayBeDropped || !b.isDropConfirmed(ctx, plan, name) {
 			return fmt.Errorf("bucket %s: %w", name, err)
 		}
+		if len(plan.inherited) > 0 {
+			return b.startOver(bucketsChangedReason)
+		}
+		b.engine.warnf("bucket %s is left out: %v", name, errRecreated)
+		b.writer.DropBucket(name, keys, bytes)
+		plan.before = nil // the next backup must not inherit its lines
 	}
 	return nil
+}
+
+// isDropConfirmed reports whether quorums confirm that a bucket was empty at some time after it was listed.
+// A refused cursor is no proof: it can come from a node that has missed an earlier drop.
+func (b *Backup) isDropConfirmed(ctx context.Context, plan *readPlan, name string) bool {
+	current, err := b.listBucketsWithRetries(ctx)
+	if err != nil || current.Partial || plan.listing.Partial {
+		return false
+	}
+	settings, exists := current.All()[name]
+	return !exists || current.Generations[name] != plan.listing.Generations[name] || wasRecreated(settings, plan.listed[name])
 }
 
 // writeBucket adds a bucket and its keys to the writer. It omits a bucket that is neither listed nor

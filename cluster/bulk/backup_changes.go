@@ -53,9 +53,9 @@ func (d *clusterDigests) add(part *api.Digests) {
 
 // readPlan says which keys a backup reads. docs/design/backup.md explains why it may skip the others.
 type readPlan struct {
-	listed map[string]api.Bucket // without the excluded ones
-	sizes  map[string]api.BucketSize
-	before *clusterDigests // from before the first key was read; nil if there are none
+	listing *api.Buckets
+	listed  map[string]api.Bucket // without the excluded ones
+	before  *clusterDigests       // from before the first key was read; nil if there are none
 
 	// Of the inherited buckets, only the changed sectors are read. It is empty if all keys are read.
 	inherited map[string]api.Bucket
@@ -70,7 +70,7 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, first []st
 			b.writer.BeginBucket(name, settings)
 		}
 	}
-	plan := &readPlan{listed: includedBuckets(listing.All()), sizes: listing.Estimates}
+	plan := &readPlan{listing: listing, listed: includedBuckets(listing.All())}
 	if b.options.MayMissWrites() {
 		b.writer.SetFullReason("changes cannot be tracked with salvage or a weaker consistency level")
 		return plan, nil
@@ -166,7 +166,7 @@ func (p *readPlan) sectorParameters(bucket string) (parameters []string) {
 		return []string{""}
 	}
 	_, isInherited := p.inherited[bucket]
-	isSmall := p.sizes[bucket].Keys < int64(len(p.changed)/api.MaxListedSectors*keysPerListing)
+	isSmall := p.listing.Estimates[bucket].Keys < int64(len(p.changed)/api.MaxListedSectors*keysPerListing)
 	if !isInherited || isSmall {
 		return []string{"all"}
 	}

@@ -63,7 +63,9 @@ func TestBackupOfDroppedBuckets(t *testing.T) {
 	run(shell.ExitOK, "backed up 2 keys", "backup", place, "--node", recreateAt("/v1/kv/a"))
 	run(shell.ExitOK, "restored 1 key", "restore", place, "--bucket", "b", "--as", "copy")
 	want("copy", "k", "not JSON")
-	run(shell.ExitFailure, "was dropped or created", "backup", place, "--node", recreateAt("/v1/kv/b"))
+	run(shell.ExitOK, "bucket b is left out", "backup", place, "--node", recreateAt("/v1/kv/b"))
+	run(shell.ExitNotFound, "has no bucket b", "restore", place, "--bucket", "b")
+	run(shell.ExitOK, "lacks bucket b", "restore", place)
 }
 
 // Neither another name nor the default settings give an application its linearizable bucket back.
