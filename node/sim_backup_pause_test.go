@@ -33,10 +33,10 @@ func TestConsistentBackupPausesOnlyLinearizableBuckets(t *testing.T) {
 		}
 		b.afterPages = []func(){
 			func() {
-				wantWrites("m", http.StatusConflict)
+				wantWrites("m", http.StatusServiceUnavailable)
 				wantWrites("a", http.StatusOK)
 				b.createBucket("new", linearizableSettings)
-				wantWrites("new", http.StatusConflict)
+				wantWrites("new", http.StatusServiceUnavailable)
 			},
 			func() { wantWrites("m", http.StatusOK) },
 		}
@@ -154,5 +154,60 @@ func TestScheduledConsistentBackupsSurviveFullRead(t *testing.T) {
 		assert.Contains(t, j.backupMessage(), "--backup-max-pause")
 		assert.True(t, awaitBackups(2).Consistent)
 		assert.Empty(t, j.backupMessage())
+	})
+}
+
+func TestPauseIsTemporaryOnEveryRoute(t *testing.T) {
+	withJobs(t, restFor(0), func(t *testing.T, j *jobTest) {
+		j.fillLinearizable()
+		j.makeBackup()
+		j.ok("n1", http.MethodPost, "cluster/write-pauses", "")
+		for _, r := range []struct{ method, path, body string }{
+			{http.MethodPut, "kv/a/k", "1"},
+			{http.MethodPatch, "kv/a/k", "{}"},
+			{http.MethodDelete, "kv/a/k", ""},
+			{http.MethodDelete, "kv/a?all=true", ""},
+			{http.MethodPost, "txn", `[{"bucket":"a","put":"k","value":1}]`},
+			{http.MethodPost, "import/a", `{"key":"k","value":1}`},
+			{http.MethodPut, "buckets/a", linearizableSettings},
+			{http.MethodPatch, "buckets/a", `{"ttl":null}`},
+			{http.MethodDelete, "buckets/a?drop=true", ""},
+			{http.MethodPost, restoreLatest, ""},
+		} {
+			response := j.call("n2", r.method, r.path, r.body)
+			assert.Equal(t, "503 writes_paused not_applied", response.summary(), r)
+			assert.Equal(t, "1", response.Header.Get("Retry-After"), r)
+		}
+	})
+}
+
+func TestLocksSurviveShortPause(t *testing.T) {
+	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("locks", linearizableSettings)
+		c := a.s.hosts[0].running().api.LocalClient()
+		var background sync.WaitGroup
+		defer background.Wait()
+		pauseFor := func(d time.Duration) {
+			pause := decodeResponse[api.WritePause](t, a.ok("n1", http.MethodPost, "cluster/write-pauses", ""))
+			background.Go(func() {
+				time.Sleep(d)
+				a.ok("n1", http.MethodDelete, "cluster/write-pauses/"+pause.ID, "")
+			})
+		}
+
+		holder, err := c.Lock(t.Context(), "locks", "k", []byte("1"))
+		require.NoError(t, err)
+		background.Go(func() {
+			waiter, err := c.Lock(t.Context(), "locks", "k", []byte("2"))
+			if assert.NoError(t, err, "waiter") {
+				assert.NoError(t, waiter.Unlock())
+			}
+		})
+		time.Sleep(9900 * time.Millisecond) // the first renewal is almost due
+		pauseFor(8 * time.Second)
+		time.Sleep(time.Minute)
+		assert.NoError(t, holder.Context().Err(), "holder")
+		pauseFor(8 * time.Second)
+		assert.NoError(t, holder.Unlock(), "release")
 	})
 }

@@ -513,7 +513,7 @@ func (j *jobTest) startPaused() string {
 		time.Sleep(100 * time.Millisecond)
 	}
 	for _, node := range []string{"n1", "n2", "n3"} {
-		require.Equal(j.t, "409 read_only not_applied", j.write(node), node)
+		require.Equal(j.t, "503 writes_paused not_applied", j.write(node), node)
 	}
 	return id
 }
@@ -549,7 +549,7 @@ func TestConsistentBackupPausesWrites(t *testing.T) {
 		id := j.startPaused()
 		j.ok("n2", http.MethodDelete, "cluster/read-only", "")
 		time.Sleep(api.WritePauseLease + time.Second)
-		assert.Equal(t, "409 read_only not_applied", j.write("n3"))
+		assert.Equal(t, "503 writes_paused not_applied", j.write("n3"))
 		assert.Contains(t, j.backupMessage(), "paused")
 		j.await("n2", id, api.JobSucceeded)
 		assert.Equal(t, "200", j.write("n3"))

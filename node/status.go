@@ -11,7 +11,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
-	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/quorum/request"
@@ -110,7 +109,7 @@ func (in *instance) ReadOnlyReason() string {
 // PauseReason is like ReadOnlyReason, but disregards read-only mode.
 func (in *instance) PauseReason() string {
 	if in.pauses.IsPaused() {
-		return pause.Reason
+		return request.PauseReason
 	}
 	return ""
 }

@@ -196,7 +196,7 @@ func (m *Manager) checkCanRun(job *record) error {
 	}
 	writes := job.Kind == api.JobRestore && !job.RestoreRequest.DryRun
 	if reason := m.config.Node.PauseReason(); writes && reason != "" {
-		return request.Reject(api.CodeReadOnly, "a restore cannot start now: %s", reason)
+		return request.WritesDisabledError(reason)
 	}
 	return nil
 }

@@ -27,9 +27,6 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// Reason is what clients are told when a pause refuses their write.
-const Reason = "writes to linearizable buckets are paused for a consistent backup: try again when it has read them"
-
 // callTimeout leaves the holder time to repeat a renewal before the lease expires.
 const callTimeout = 3 * time.Second
 

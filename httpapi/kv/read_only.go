@@ -3,7 +3,6 @@ package kv
 import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -46,7 +45,7 @@ func refusedWriteError(reason string) error {
 	if reason == "" {
 		return nil
 	}
-	return problem.Reject(api.CodeReadOnly, "%s", reason)
+	return request.WritesDisabledError(reason)
 }
 
 func (h *Handlers) checkStillWritable(bucket string) error {

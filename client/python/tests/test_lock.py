@@ -80,3 +80,14 @@ class BackgroundTest(ScriptedTest):
             start_renewals()
             run_blocking(lock._lock._stopped.wait(None))
         self.assertEqual(self.methods(), ["PUT"])
+
+    def test_lock_survives_a_pause_of_writes(self) -> None:
+        pause = [problem(503, "writes_paused", **{"Retry-After": "1"})] * 8
+        self.script(*pause, ok(), *pause, ok(), *pause, ok())
+        start_renewals = self.hold_back_renewals()
+        with rondodb.Client("a").lock("b", "k", ttl=LEASE) as lock:
+            with mock.patch.object(lock._lock._stop, "wait", side_effect=[False, True]):
+                start_renewals()
+                run_blocking(lock._lock._stopped.wait(None))
+            self.assertFalse(lock.lost)
+        self.assertEqual(self.methods(), ["PUT"] * 18 + ["DELETE"] * 9)

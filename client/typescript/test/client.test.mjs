@@ -315,6 +315,17 @@ virtual("a lock is lost before its lease can expire", async () => {
   }
 });
 
+virtual("a lock is acquired, renewed and released through pauses of writes", async () => {
+  const body = JSON.stringify({ code: "writes_paused", outcome: "not_applied" });
+  const pause = Array(8).fill(() => new Response(body, { status: 503, headers: { "Retry-After": "1" } }));
+  const { db, requests } = scripted([...pause, ok, ...pause, ok, ...pause, ok], ["a"]);
+  const lock = await db.lock("b", "k");
+  await sleep(25_000);
+  assert.equal(lock.signal.aborted, false);
+  assert.equal(await lock.unlock(), undefined);
+  assert.deepEqual(requests.map(({ method }) => method), [...Array(18).fill("PUT"), ...Array(9).fill("DELETE")]);
+});
+
 virtual("a lock is lost at once after a blocked event loop", async () => {
   const { db, requests } = scripted([ok]);
   const lock = await db.lock("b", "k");
