@@ -60,6 +60,11 @@ func isFatal(err error) bool {
 	return errors.As(err, new(fatalError)) || hasStatus(err, http.StatusUnauthorized) || hasCode(err, api.CodeReadOnly)
 }
 
+// isBackpressure reports whether a working cluster asks a writer to wait.
+func isBackpressure(err error) bool {
+	return hasCode(err, api.CodeOverloaded) || hasCode(err, api.CodeWritesPaused)
+}
+
 // isKeyError reports whether err is a node's rejection that may be specific to one key.
 func isKeyError(err error) bool {
 	return errors.As(err, new(*client.Error)) && !isNoResponse(err) && !isFatal(err)

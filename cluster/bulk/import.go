@@ -52,7 +52,7 @@ type ImportOptions struct {
 
 	Write    client.Options // consistency levels
 	Parallel int            // maximum number of concurrent requests; at least 1
-	RetryFor time.Duration  // how long to retry a batch that makes no progress
+	RetryFor time.Duration  // how long to retry a batch that makes no progress, except under backpressure
 
 	// Resume is the checkpoint of an earlier run, at whose offset the input is positioned.
 	Resume Checkpoint
@@ -256,7 +256,11 @@ func (im *Import) importRound(ctx context.Context) (readErr, err error) {
 			}
 			sender = newBatchSender(ctx, im)
 		}
+		hasOverdraft := rec.memory.HasOverdraft()
 		sender.add(rec)
+		if hasOverdraft {
+			break // if the next line queued for it during a slow write, the import would evict itself
+		}
 	}
 	return nil, sender.wait()
 }

@@ -89,7 +89,9 @@ func (w *keyWriter) writeMissing(ctx context.Context, objects []api.Object) erro
 		if len(pending) == 0 {
 			return nil
 		}
-		err := retry(ctx, maxAttempts, func() error { return w.syncPendingKeys(ctx, pending) })
+		err := retry(ctx, maxAttempts, func() error {
+			return waitOutBackpressure(ctx, func() error { return w.syncPendingKeys(ctx, pending) })
+		})
 		if err == nil {
 			continue
 		}

@@ -13,7 +13,7 @@ import (
 const maxAttempts = 20
 
 // writeTimeout replaces the nodes' default timeout for writes of keys, unless the user has chosen one.
-// Bulk writes can stall a store for ten seconds and more. A coordinator stores a version before it
+// A disk can stall for ten seconds and more. A coordinator stores a version before it
 // replicates it, so a retry through another owner cannot replace a stalled attempt, and both would remain
 // as siblings. Waiting avoids that unless the stall is even longer, and adds no load.
 const writeTimeout = 20 * time.Second
@@ -37,6 +37,20 @@ func retryAfter(err error) time.Duration {
 // retry repeats a request that fails temporarily, without reporting the failures.
 func retry(ctx context.Context, attempts int, request func() error) error {
 	return retrier{attempts: attempts}.do(ctx, request)
+}
+
+// waitOutBackpressure repeats a write for as long as the cluster asks it to wait.
+func waitOutBackpressure(ctx context.Context, write func() error) error {
+	for {
+		err := write()
+		if !isBackpressure(err) {
+			return err
+		}
+		// The results of a batch have no Retry-After.
+		if pacing.Sleep(ctx, max(retryAfter(err), time.Second)) != nil {
+			return ErrInterrupted
+		}
+	}
 }
 
 // retrier repeats requests that fail temporarily, with the delays of nodeRetry.

@@ -1,0 +1,80 @@
+package node
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/cluster/bulk"
+	"github.com/rondodb/rondo/internal/budget"
+)
+
+// refusedEngine returns an engine whose writes get the given response for the next ten minutes.
+func (a *apiTest) refusedEngine(status int, body string) bulk.Engine {
+	until := time.Now().Add(10 * time.Minute)
+	return bulk.Engine{Client: clientWithRestoreHook(a, "n1", func(send func() (*http.Response, error)) (*http.Response, error) {
+		if time.Now().After(until) {
+			return send()
+		}
+		return &http.Response{StatusCode: status, Body: io.NopCloser(strings.NewReader(body))}, nil
+	})}
+}
+
+func (a *apiTest) importWith(engine bulk.Engine, lines string) {
+	job, err := engine.NewImport(strings.NewReader(lines), bulk.ImportOptions{Bucket: "imported", Parallel: 1, RetryFor: time.Second})
+	require.NoError(a.t, err)
+	assert.NoError(a.t, job.Run(a.t.Context()), "import")
+}
+
+const overloadedProblem = `{"status":503,"code":"overloaded","outcome":"not_applied"}`
+
+func TestTransfersWaitOutBackpressure(t *testing.T) {
+	for name, refusal := range map[string]struct {
+		status int
+		body   string
+	}{
+		"request": {http.StatusServiceUnavailable, overloadedProblem},
+		"line":    {http.StatusOK, `{"results":[` + overloadedProblem + `]}`},
+		"pause":   {http.StatusOK, `{"results":[{"status":503,"code":"writes_paused","outcome":"not_applied"}]}`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBackups(t, "cluster 1", func(t *testing.T, b *backupTest) {
+				b.put("source/k", "1")
+				saved, _ := b.backUp()
+				engine := func() bulk.Engine { return b.refusedEngine(refusal.status, refusal.body) }
+
+				b.importWith(engine(), `{"key":"k","value":1}`)
+				_, err := engine().NewCopy(bulk.CopyOptions{Source: "source", Target: "copied"}).Run(t.Context())
+				assert.NoError(t, err, "copy")
+				var options bulk.RestoreOptions
+				options.Bucket = "source"
+				options.As = "restored"
+				restore, err := engine().NewRestore(b.location, saved, options)
+				require.NoError(t, err)
+				_, err = restore.Run(t.Context())
+				assert.NoError(t, err, "restore")
+
+				for _, bucket := range []string{"imported", "copied", "restored"} {
+					assert.Len(t, b.ok("n1", http.MethodGet, "kv/"+bucket+"/k", "").Values, 1, bucket)
+				}
+			})
+		})
+	}
+}
+
+func TestWaitingImportDoesNotEvictItself(t *testing.T) {
+	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+		engine := a.refusedEngine(http.StatusServiceUnavailable, overloadedProblem)
+		engine.Memory = budget.NewPool(1)
+		engine.Evict = func() { t.Error("the import was evicted") }
+		padding := strings.Repeat(" ", 2<<20)
+		a.importWith(engine, fmt.Sprintf(`{"key":"a",%s"value":1}`+"\n"+`{"key":"b",%[1]s"value":1}`, padding))
+		a.wantValue("n1", "kv/imported/b", "1")
+	})
+}
