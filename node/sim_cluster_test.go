@@ -119,7 +119,7 @@ type simHost struct {
 	boots             int
 	dir               string
 	disk              *memdisk.Disk
-	extraBacklog      atomic.Int64 // added to the compaction backlog for the writes of clients
+	leastBacklog      atomic.Int64 // the lowest compaction backlog that the writes of clients see
 	saved             *simSnapshot
 	id                ring.NodeID
 	formerIDs         []ring.NodeID // the node's IDs before its disk was wiped
@@ -512,7 +512,7 @@ func (s *simulation) open(h *simHost) error {
 						*c = heldPeers{Transport: *c, held: repair.held}
 					}
 				case *quorum.Config:
-					c.Backlog = h.withExtraBacklog(c.Backlog)
+					c.Backlog = h.withLeastBacklog(c.Backlog)
 					c.ReadsPerCheckCall = s.readsPerCheckCall
 					c.MinDistributedSize = s.minDistributedSize
 					c.Observer = resendCounter{Observer: c.Observer, s: s}
@@ -521,7 +521,7 @@ func (s *simulation) open(h *simHost) error {
 						s.adjustTxns(h, c)
 					}
 				case *peer.Config:
-					c.Backlog = h.withExtraBacklog(c.Backlog)
+					c.Backlog = h.withLeastBacklog(c.Backlog)
 					c.Dial = s.dialPeer(handle)
 					c.Rand = rand.New(rand.NewPCG(seed, 2))
 				case *gossip.Config:
@@ -924,6 +924,6 @@ func simDir(t interface {
 	return dir
 }
 
-func (h *simHost) withExtraBacklog(measured func() admission.Backlog) func() admission.Backlog {
-	return func() admission.Backlog { return measured() + admission.Backlog(h.extraBacklog.Load()) }
+func (h *simHost) withLeastBacklog(measured func() admission.Backlog) func() admission.Backlog {
+	return func() admission.Backlog { return max(measured(), admission.Backlog(h.leastBacklog.Load())) }
 }

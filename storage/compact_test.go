@@ -3,7 +3,6 @@ package storage
 import (
 	"math/rand/v2"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"

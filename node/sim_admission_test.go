@@ -1,0 +1,260 @@
+package node
+
+import (
+	"encoding/hex"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
+)
+
+// Backlogs at which a replica refuses large writes, and all writes.
+const (
+	refusesLarge = admission.StopsLarge + 6
+	refusesAll   = admission.StopsAll + 6
+)
+
+// incompressibleDocument returns a JSON object of about the given size.
+func incompressibleDocument(bytes int) string {
+	noise := make([]byte, bytes/2)
+	for i := range noise {
+		noise[i] = byte(rand.Uint32())
+	}
+	return `{"data":"` + hex.EncodeToString(noise) + `"}`
+}
+
+// pretendBacklog raises the backlog of some nodes, and waits until their peers know.
+func (a *apiTest) pretendBacklog(backlog admission.Backlog, nodes ...string) {
+	for _, node := range nodes {
+		h, err := a.s.host(node)
+		require.NoError(a.t, err)
+		h.leastBacklog.Store(int64(backlog))
+	}
+	time.Sleep(4 * time.Second)
+}
+
+// slowCompactions makes tables slow to write, and leaves the journal fast.
+func slowCompactions(hosts ...*simHost) {
+	for _, h := range hosts {
+		h.disk.Inject(func(op memdisk.Op, fd leveldb.FileDesc) error {
+			if op == memdisk.OpWrite && fd.Type == leveldb.TypeTable {
+				time.Sleep(8 * time.Millisecond)
+			}
+			return nil
+		})
+	}
+}
+
+// withSmallStores is withBucket with volumes so small that a few megabytes fill several levels.
+func withSmallStores(t *testing.T, nodes int, test func(t *testing.T, a *apiTest)) {
+	race.SkipSlow(t)
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.s.diskSize = 64 << 20
+		a.do(fmt.Sprint("cluster ", nodes, " spare=1"))
+		a.createBucket("b", `{"resolve":"lww"}`)
+		test(t, a)
+	})
+}
+
+// I25, on real stores. The light client shares the user and the bucket of the heavy one.
+func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
+	document := incompressibleDocument(32 << 10)
+	for name, upload := range map[string]func(a *apiTest, node string, id int64) apiResponse{
+		"large values": func(a *apiTest, node string, id int64) apiResponse {
+			return a.call(node, http.MethodPut, fmt.Sprint("kv/b/heavy", id), document)
+		},
+		"batches": func(a *apiTest, node string, id int64) apiResponse {
+			var puts []string
+			for i := range 8 {
+				puts = append(puts, fmt.Sprintf(`{"put":"heavy%d-%d","value":%s}`, id, i, document[:4000]+`"}`))
+			}
+			return a.call(node, http.MethodPost, "kv/b", "["+strings.Join(puts, ",")+"]")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSmallStores(t, 3, func(t *testing.T, a *apiTest) {
+				hosts := a.s.present()
+				slowCompactions(hosts...)
+				end := time.Now().Add(8 * time.Second)
+				var uploads atomic.Int64
+				var heavy sync.WaitGroup
+				for i := range 6 {
+					heavy.Go(func() {
+						for time.Now().Before(end) {
+							response := upload(a, hosts[i%3].name, uploads.Add(1))
+							if !assert.Contains(t, []string{"200", "503 overloaded not_applied"}, response.summary(), response.Detail) {
+								return
+							}
+						}
+					})
+				}
+
+				var slowest time.Duration
+				var highest admission.Backlog
+				for i := 0; time.Now().Before(end); i++ {
+					h := hosts[i%3]
+					start := time.Now()
+					response := a.call(h.name, http.MethodPut, fmt.Sprint("kv/b/light", i), "1")
+					assert.Equal(t, "200", response.summary(), response.Detail)
+					slowest = max(slowest, time.Since(start))
+					highest = max(highest, h.running().store.Backlog())
+					time.Sleep(20 * time.Millisecond)
+				}
+				heavy.Wait()
+
+				t.Log(slowest, highest, uploads.Load())
+				assert.Less(t, slowest, 500*time.Millisecond, "the slowest small write")
+				assert.Less(t, highest, refusesAll, "the highest backlog")
+				assert.Greater(t, uploads.Load(), int64(100), "uploads")
+				for _, h := range hosts {
+					assert.Zero(t, h.running().store.Stats().WriteDelays, "delays by goleveldb on %s", h.name)
+					assert.Positive(t, h.running().coordinator.AdmissionStats().Waited, "waiting time on %s", h.name)
+				}
+			})
+		})
+	}
+}
+
+func TestJoiningNodeReceivesNoFasterThanItCompacts(t *testing.T) {
+	withSmallStores(t, 1, func(t *testing.T, a *apiTest) {
+		document := incompressibleDocument(32 << 10)
+		var keys []string
+		for i := range 300 {
+			keys = append(keys, fmt.Sprint("k", i))
+			a.ok("n1", http.MethodPut, "kv/b/"+keys[i], document)
+		}
+		a.do("start n2", "wait 5s")
+		joining := a.s.hosts[1]
+		slowCompactions(joining)
+		a.change("join n2")
+
+		a.wantStored(keys, "n2")
+		assert.Positive(t, joining.running().store.Stats().BackgroundWait)
+		assert.Zero(t, joining.running().store.Stats().WriteDelays, "delays by goleveldb")
+	})
+}
+
+// n1 has no backlog itself, and with five nodes it need not be a replica.
+func TestWriteThatCannotStartIsNotApplied(t *testing.T) {
+	large := incompressibleDocument(20 << 10)
+	withAPI(t, []string{"cluster 5"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", "{}")
+		a.createBucket("documents", mergeSettings)
+		a.createBucket("registers", linearizableSettings)
+		a.ok("n1", http.MethodPut, "kv/documents/large", large)
+		a.pretendBacklog(admission.StopsLarge, "n2", "n3", "n4", "n5")
+
+		for _, write := range []struct{ method, path, body string }{
+			{http.MethodPut, "kv/b/k", large},
+			{http.MethodPut, "kv/b/k?w=1", large},
+			{http.MethodPut, "kv/registers/k", large},
+			{http.MethodPatch, "kv/documents/k", large},
+			{http.MethodPatch, "kv/documents/large", `{"n":1}`},
+			{http.MethodPost, "kv/b", `[{"put":"k","value":` + large + `}]`},
+			{http.MethodPost, "txn", `[{"bucket":"registers","put":"k","value":` + large + `}]`},
+		} {
+			response := a.call("n1", write.method, write.path, write.body)
+			assert.Equal(t, "503 overloaded not_applied", response.summary(), write.path)
+			assert.Equal(t, "1", response.Header.Get("Retry-After"), write.path)
+			assert.Contains(t, response.Detail, "compaction cannot keep up", write.path)
+		}
+		for _, bucket := range []string{"b", "documents", "registers"} {
+			assert.Equal(t, http.StatusNotFound, a.call("n1", http.MethodGet, "kv/"+bucket+"/k", "").Status, bucket)
+			a.ok("n1", http.MethodPut, "kv/"+bucket+"/small", "{}")
+		}
+		a.wantPage("n1", "/v1/cluster/health", api.WarningWriteOverload)
+
+		a.pretendBacklog(0, "n2", "n3", "n4", "n5")
+		a.ok("n1", http.MethodPut, "kv/b/k", large)
+		time.Sleep(refusalWarningPeriod)
+		a.wantHealthyWithoutWarnings()
+	})
+}
+
+func TestSlowReplicaDelaysNoQuorumAndCatchesUp(t *testing.T) {
+	large := incompressibleDocument(20 << 10)
+	withBucket(t, "{}", func(t *testing.T, a *apiTest) {
+		a.pretendBacklog(refusesLarge, "n1")
+		start := time.Now()
+		keys := a.putBatch("kv/b", "batched", large)
+		for _, node := range []string{"n1", "n2"} {
+			response := a.ok(node, http.MethodPut, "kv/b/"+node, large)
+			assert.NotEqual(t, "n1", response.Receipt.Coordinator)
+			keys = append(keys, node)
+		}
+		a.ok("n2", http.MethodPut, "kv/b/small?w=all", "1")
+		assert.Less(t, time.Since(start), 100*time.Millisecond)
+		for _, key := range keys {
+			assert.Zero(t, a.storedSize("n1", key), "bytes of %s on the slow replica", key)
+		}
+		assert.Equal(t, "503 overloaded not_applied", a.call("n2", http.MethodPut, "kv/b/k?w=all", large).summary())
+
+		a.pretendBacklog(refusesAll, "n1")
+		a.wantPage("n2", "/v1/cluster/health", api.CauseCompactionBehind)
+		assert.Equal(t, http.StatusConflict, a.call("n2", http.MethodGet, "cluster/safe-to-stop?node=n3", "").Status)
+
+		a.pretendBacklog(0, "n1")
+		a.do("wait 60s")
+		a.wantStored(keys, "n1")
+	})
+}
+
+func TestSmallChangesPayForTheDocumentThatTheyRewrite(t *testing.T) {
+	const backlog = 35
+	const size = 200 << 10
+	for _, write := range []struct{ method, path, body string }{
+		{http.MethodPatch, "kv/b/k", `{"n":1}`},
+		{http.MethodPost, "kv/b", `[{"patch":"k","value":{"n":1}}]`},
+		{http.MethodPost, "txn", `[{"bucket":"b","patch":"k","value":{"n":1}}]`},
+	} {
+		t.Run(write.path, func(t *testing.T) {
+			withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+				a.ok("n1", http.MethodPut, "kv/b/k", incompressibleDocument(size))
+				a.pretendBacklog(backlog, "n1", "n2", "n3")
+				for _, h := range a.s.hosts { // two of them forward their writes
+					for range 4 {
+						a.ok(h.name, write.method, write.path, write.body)
+					}
+					assert.Positive(t, h.running().coordinator.AdmissionStats().Waited, "waiting time on %s", h.name)
+				}
+			})
+		})
+	}
+}
+
+// The history of all kinds of requests stays correct, whichever nodes delay or refuse writes.
+func TestChangingBacklogs(t *testing.T) {
+	race.SkipSlow(t)
+	backlogs := []admission.Backlog{0, 0, 40, admission.StopsLarge, admission.StopsAll, refusesAll}
+	first, count := seedRange(1)
+	for seed := first; seed < first+count; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			withAPI(t, []string{"cluster 4 spare=1", "load clients=4 pace=100ms sums txns=2 search", "start n5", "wait 5s"}, func(t *testing.T, a *apiTest) {
+				random := rand.New(rand.NewPCG(seed, 0))
+				for step := range 40 {
+					if step == 20 {
+						a.do("must join n5")
+					}
+					a.s.hosts[random.IntN(5)].leastBacklog.Store(int64(backlogs[random.IntN(len(backlogs))]))
+					a.do("wait 500ms")
+				}
+				a.pretendBacklog(0, "n1", "n2", "n3", "n4", "n5")
+				a.settle()
+				a.finishLoad()
+			})
+		})
+	}
+}
