@@ -19,6 +19,8 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
 )
 
@@ -205,7 +207,7 @@ func TestBusyKeyInDistantRegions(t *testing.T) {
 
 func (a *apiTest) busyWaiters() (count int) {
 	for _, h := range a.s.hosts {
-		count += h.running().coordinator.LockWaiters()
+		count += h.running().coordinator.LockWaiters() + h.running().transactions.Stats().Waiting
 	}
 	return count
 }
@@ -277,7 +279,7 @@ func TestBusyKeyIsNamed(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		for _, response := range []apiResponse{
 			a.call("n1", http.MethodPost, "txn?timeout=150ms", txnOnKeys(api.TxnPatch, []int{1, 0, 2})),
-			a.call("n2", http.MethodPut, "kv/b/0?timeout=150ms", "{}"),
+			a.call("n2", http.MethodPut, "kv/b/0?timeout=60ms", "{}"),
 		} {
 			assert.Contains(t, response.summary(), api.CodeContention)
 			assert.Contains(t, response.Detail, `key "0" of bucket b`)
@@ -362,11 +364,30 @@ func TestBusyKeyWithAFullQueueAllowsReplays(t *testing.T) {
 			}
 		}
 		sendOrders()
-		load := startBusyLoad(t, 150, a.busyHTTP("?timeout=3s", time.Minute))
+		load := startBusyLoad(t, 900, a.busyHTTP("?timeout=3s", time.Minute))
 		defer load.stop()
 		time.Sleep(time.Second / 2)
-		require.Greater(t, a.busyWaiters(), 120, "queued requests")
+		require.Greater(t, a.busyWaiters(), 700, "queued requests")
 		sendOrders()
+	})
+}
+
+// Other nodes, or single writes, can fill the leader's queue.
+func TestBusyKeyWithAFullLeaderIsRarelyTried(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		r.coordinator.set(func(m txnMessage) *request.Error {
+			if m.kind == "lock" {
+				return quorum.QueueFullError(m.key, "its queue is full")
+			}
+			return m.deliver()
+		})
+		load := startBusyLoad(t, 64, func(int) bool {
+			_, err := r.manager.Transact(t.Context(), r.increment("x"))
+			return err == nil
+		})
+		defer load.stop()
+		time.Sleep(time.Second)
+		assert.LessOrEqual(t, len(r.coordinator.sent("lock")), 20, "attempts in a second")
 	})
 }
 

@@ -67,6 +67,9 @@ type progressClient struct {
 
 func (r *progressRun) newClient(index int, habit clientHabit) *progressClient {
 	urls, _ := r.s.urls()
+	if r.plan.OneCoordinator {
+		urls = urls[:1]
+	}
 	node := index % len(urls)
 	config := client.Config{Nodes: []string{urls[node]}, Dial: r.s.dialFromClients}
 	switch habit {

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
@@ -58,6 +59,72 @@ func TestProgress(t *testing.T) {
 	}
 }
 
+// TestProgressOfACrowd has more clients than the queues of a key have places, on its leader and on all
+// coordinators together. Writes take no virtual time, so it counts them: on real machines, the writes of
+// refused transactions would displace the commits.
+func TestProgressOfACrowd(t *testing.T) {
+	race.SkipSlow(t)
+	native := progressWorkload{settings: linearizableSettings, operate: (*progressClient).commit, isExclusive: true}
+	items := progressWorkload{operate: (*progressClient).transactItems, isExclusive: true}
+	for _, test := range []struct {
+		name            string
+		workload        progressWorkload
+		habit           clientHabit
+		coordinators    int
+		writesPerCommit int64 // two for each key or token, and the decision
+	}{
+		{"native through one node", native, hangsUp, 1, 5},
+		{"native through three nodes", native, setsTimeout, 3, 5},
+		{"DynamoDB through one node", items, waits, 1, 7},
+		{"DynamoDB through three nodes", items, hangsUp, 3, 7},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			if test.coordinators > 1 {
+				effort.Require(t, effort.Full)
+			}
+			withAPI(t, nil, func(t *testing.T, a *apiTest) {
+				r := &progressRun{apiTest: a, plan: progressPlan{
+					Workload:       test.workload,
+					Cluster:        "cluster 3",
+					RoundTrip:      10 * time.Millisecond,
+					HotKeys:        1,
+					Clients:        342 * test.coordinators,
+					OneCoordinator: test.coordinators == 1,
+					Habits:         []clientHabit{test.habit},
+					Load:           20 * test.coordinators,
+					Patience:       30,
+				}}
+				r.startCluster()
+				r.measureControl()
+				stop := r.startClients()
+				defer stop()
+				time.Sleep(2 * r.patience())
+
+				before := r.countWrites()
+				r.checkThroughput("collapsed")
+				wasted := r.countWrites() - before - test.writesPerCommit*r.completed.Load()
+				refusals := r.failed.Load()
+				t.Logf("%d writes for %d refusals", wasted, refusals)
+				assert.Less(t, wasted, refusals/2, "writes of refused transactions")
+
+				stop()
+				assert.NoError(t, poll.Wait(progressRecovery+r.patience(), time.Second, r.checkIdle), "still queued")
+				r.checkCounters()
+			})
+		})
+	}
+}
+
+// countWrites returns how many versions the running nodes have created. Each is one replicated write.
+func (a *apiTest) countWrites() (total int64) {
+	for _, h := range a.s.hosts {
+		if in := h.running(); in != nil {
+			total += int64(in.store.Stats().Updates)
+		}
+	}
+	return total
+}
+
 // progressPlan is what a seed determines.
 type progressPlan struct {
 	Workload  progressWorkload
@@ -70,6 +137,8 @@ type progressPlan struct {
 	Patience  int           // the timeout of an impatient client, in latencies of the control
 	Fault     string        // a script command, with a placeholder for the node
 	Outage    time.Duration
+
+	OneCoordinator bool // all clients use the first node
 }
 
 func newProgressPlan(seed uint64) progressPlan {
@@ -105,7 +174,8 @@ type progressRun struct {
 	plan    progressPlan
 	latency time.Duration // of the control
 
-	completed atomic.Int64              // operations that have succeeded
+	completed atomic.Int64 // operations that have succeeded
+	failed    atomic.Int64
 	failures  atomic.Pointer[histogram] // of the current measurement
 
 	// Increments of the hot keys, by outcome.
@@ -186,6 +256,7 @@ func (r *progressRun) startClients() (stop func()) {
 				next := time.Now().Add(time.Duration((0.5 + random.Float64()) * float64(interval)))
 				if err := c.operate(ctx); err != nil {
 					r.failures.Load().add(summaryOf(err))
+					r.failed.Add(1)
 				} else {
 					r.completed.Add(1)
 				}
@@ -233,6 +304,7 @@ func (r *progressRun) checkThroughput(rule string) {
 	}
 	failures := &histogram{}
 	r.failures.Store(failures)
+	r.failed.Store(0)
 	r.completed.Store(0)
 	time.Sleep(progressWindow * r.latency)
 	progress := float64(r.completed.Load()) / expected

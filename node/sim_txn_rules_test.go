@@ -695,14 +695,14 @@ func TestTxnKeysInFlightAreSharedAmongUsers(t *testing.T) {
 			time.Sleep(time.Second)
 			return unansweredError()
 		})
-		var keys []string
-		for i := range api.MaxTxnOperations {
-			keys = append(keys, fmt.Sprint(i))
-		}
 		var clients sync.WaitGroup
 		countAdmitted := func(user string) int {
 			before := len(r.coordinator.sent("create"))
-			for range 20 {
+			for client := range 20 {
+				var keys []string
+				for i := range api.MaxTxnOperations {
+					keys = append(keys, fmt.Sprint(user, client, "-", i))
+				}
 				clients.Go(func() {
 					_, err := r.manager.Transact(request.WithUser(t.Context(), user), r.increment(keys...))
 					assert.Error(t, err)

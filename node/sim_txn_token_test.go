@@ -15,6 +15,8 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // incrementOnce adds 1 to the key "count" of a bucket, in a transaction with an idempotency key.
@@ -183,4 +185,56 @@ func TestTxnIsReplayedWhileWritesAreRefused(t *testing.T) {
 			})
 		})
 	}
+}
+
+// expireTokens commits transactions, and sets the clocks beyond the TTL of their tokens.
+func (a *apiTest) expireTokens(count int) (tokens []ring.Key) {
+	for i := range count {
+		token := txn.Token{Name: fmt.Sprint(i)}
+		require.Equal(a.t, http.StatusOK, a.incrementOnce("n1", "b", token.Name).Status)
+		tokens = append(tokens, token.Key(3))
+	}
+	a.do("wait 1s")
+	require.Equal(a.t, count, a.countStoredValues(tokens), "recorded tokens")
+	a.do("clock n1 +11m", "clock n2 +11m", "clock n3 +11m")
+	return tokens
+}
+
+// countStoredValues returns how many of the keys have a value in the store of n1, even an expired one.
+func (a *apiTest) countStoredValues(keys []ring.Key) (count int) {
+	for _, key := range keys {
+		stored, _, err := a.s.hosts[0].running().store.Get(key)
+		require.NoError(a.t, err)
+		if stored == nil {
+			continue
+		}
+		object, err := vclock.DecodeObject(stored)
+		require.NoError(a.t, err)
+		count += object.CountValues()
+	}
+	return count
+}
+
+func TestTxnTokenExpiresWithOneWrite(t *testing.T) {
+	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+		tokens := a.expireTokens(100)
+		before := a.countWrites()
+		a.do("wait 70s")
+		assert.Zero(t, a.countStoredValues(tokens), "remaining tokens")
+		assert.Less(t, a.countWrites()-before, int64(150), "writes")
+	})
+}
+
+// No round of garbage collection is possible, so only n1 learns of the tokens. Each node has led some of them.
+func TestTxnTokenExpiryNeedsNoParticularOwner(t *testing.T) {
+	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+		tokens := a.expireTokens(30)
+		a.do("crash n2", "wait 10s")
+		require.Equal(t, len(tokens), a.countStoredValues(tokens), "expired tokens")
+		for _, token := range tokens {
+			a.s.hosts[0].running().coordinator.Expire(token)
+		}
+		a.do("wait 5s")
+		assert.Zero(t, a.countStoredValues(tokens), "remaining tokens")
+	})
 }

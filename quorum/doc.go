@@ -79,7 +79,7 @@
 //	txn_registers.go            locks, releases and slots, for package txn
 //	lock_wait.go, lock_queue.go requests that wait for a locked key
 //	lease.go                    tells leaders which of those requests are still wanted
-//	repropose.go                rewrites registers in the background
+//	repropose.go, expiry.go     rewrite registers, and delete expired ones, in the background
 //	tasks.go, pressure.go       background goroutines, and load measurement
 //
 // [Coordinator.List] documents listing and search. The replica's side of all messages is in package

@@ -135,15 +135,15 @@ func (q *lockQueues) join(w *lockWaiter) *request.Error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if queue := q.queues[w.key]; queue != nil && len(*queue.listFor(w)) >= maxWaitersPerKey {
-		return queueFullError(w.key, fmt.Sprintf("%d requests are already waiting for it", maxWaitersPerKey))
+		return QueueFullError(w.key, fmt.Sprintf("%d requests are already waiting for it", maxWaitersPerKey))
 	}
 	reserved, ok := q.bytes.TryAcquire(int64(w.size), 0)
 	if !ok {
-		return queueFullError(w.key, "too many bytes of values are already waiting on its leader")
+		return QueueFullError(w.key, "too many bytes of values are already waiting on its leader")
 	}
 	if err := q.placesFor(w).TryAcquire(w.user, 1); err != nil {
 		q.bytes.Release(reserved)
-		return queueFullError(w.key, err.Error()+" on its leader")
+		return QueueFullError(w.key, err.Error()+" on its leader")
 	}
 	w.reserved = reserved
 	q.waiters.Add(1)
@@ -160,7 +160,8 @@ func (q *lockQueues) join(w *lockWaiter) *request.Error {
 	return nil
 }
 
-func queueFullError(key ring.Key, reason string) *request.Error {
+// QueueFullError refuses a request that has no room to wait for a busy key.
+func QueueFullError(key ring.Key, reason string) *request.Error {
 	e := request.Reject(api.CodeOverloaded, "%s is busy, and %s: send fewer concurrent requests for it", request.DescribeKey(key), reason)
 	e.RetryAfter = time.Second
 	return e

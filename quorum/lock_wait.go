@@ -148,7 +148,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 	c := p.c
 	waiter := p.newLockWaiter(ctx)
 	if e := c.lockQueues.join(waiter); e != nil {
-		c.logBusyKey(p.key)
+		c.logBusyKey(p.key, c.lockQueues.countWriters(p.key))
 		return api.Receipt{}, e
 	}
 	defer c.lockQueues.leave(waiter)
@@ -173,7 +173,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 		}
 		timeLeft := time.Until(p.options.waitUntil)
 		if timeLeft <= 0 {
-			c.logBusyKey(p.key)
+			c.logBusyKey(p.key, c.lockQueues.countWriters(p.key))
 			break
 		}
 		waiter.wake.Wait(ctx, min(timeLeft, lockPollInterval))
@@ -225,8 +225,7 @@ func (p *proposer) newLockWaiter(ctx context.Context) *lockWaiter {
 }
 
 // logBusyKey tells operators, who do not see the errors of applications, which key has caused one.
-func (c *Coordinator) logBusyKey(key ring.Key) {
-	waiters := c.lockQueues.countWriters(key)
+func (c *Coordinator) logBusyKey(key ring.Key, waiters int) {
 	if waiters < minLoggedWaiters {
 		return
 	}

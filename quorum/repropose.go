@@ -5,8 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 )
@@ -38,23 +36,23 @@ func (c *Coordinator) reproposeQueued() {
 		if !ok || c.tasks.closed.Load() {
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
-		if e := c.repropose(ctx, key); e != nil {
-			c.config.Logger.Debug("cannot repropose a linearizable key", "bucket", key.Bucket, "error", e)
-		}
-		cancel()
+		c.repropose(context.Background(), key)
 	}
 }
 
 // repropose rewrites one register. If its lock cannot be resolved, it is rewritten with the lock: the ring
 // change that would give the lock's slot a majority again may be waiting for this.
-func (c *Coordinator) repropose(ctx context.Context, key ring.Key) *request.Error {
+func (c *Coordinator) repropose(ctx context.Context, key ring.Key) {
+	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	defer cancel()
 	_, e := c.readThroughLeader(ctx, key, time.Time{})
-	if e == nil || e.Code != api.CodeContention {
-		return e
+	if isKeyBusy(e) {
+		nobody := register.TxnID{N: 1} // a release by another attempt than the holder changes nothing
+		e = c.TxnRegisters().Release(ctx, key, nobody, nil)
 	}
-	nobody := register.TxnID{N: 1} // a release by another attempt than the holder changes nothing
-	return c.TxnRegisters().Release(ctx, key, nobody, nil)
+	if e != nil {
+		c.config.Logger.Debug("cannot repropose a linearizable key", "bucket", key.Bucket, "error", e)
+	}
 }
 
 // reproposalQueue is a FIFO queue of keys without duplicates. The zero value is ready to use. It is

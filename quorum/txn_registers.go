@@ -137,6 +137,9 @@ func (r TxnRegisters) HasMajority(key ring.Key) bool {
 // LockTime returns the current time for register.Lock.Began.
 func (r TxnRegisters) LockTime() uint64 { return r.c.lockClock.now() }
 
+// LogBusyKey warns that a key with that many waiters has made a request fail. Warnings are rate limited.
+func (r TxnRegisters) LogBusyKey(key ring.Key, waiters int) { r.c.logBusyKey(key, waiters) }
+
 // Origin returns the name and the region of this node, for receipts.
 func (r TxnRegisters) Origin(layout *ring.Layout) (name, region string) {
 	return r.c.nodeName(layout), r.c.localRegion(layout)

@@ -27,6 +27,7 @@
 //	request.go      requests and results
 //	manager.go      Manager: construction, admission control and statistics
 //	transaction.go  one attempt, and its commit
+//	start_queue.go  limits the transactions that compete for one key
 //	locking.go      the first round, and retries
 //	waiting.go      how long a transaction waits for busy keys
 //	snapshot.go     transactions that only read

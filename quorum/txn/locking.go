@@ -33,16 +33,45 @@ const (
 	maxAttemptWait = sweepInterval - maxSlotIdleTime - time.Second
 )
 
-// runWithLocks makes attempts until one is not defeated by other requests, or until waitUntil.
+// runWithLocks waits behind this node's other transactions on the same keys, and then makes attempts.
 func (t *transaction) runWithLocks(ctx context.Context) (Result, *request.Error) {
-	backoff := pacing.Backoff{Initial: time.Millisecond, Max: 200 * time.Millisecond}
-	lock := register.Lock{Patience: minPatience}
 	t.keepPlaceUntil = t.waitUntil
 	if hangUpAt, isKnown := t.m.hangUps.predict(t.keys); isKnown {
 		t.keepPlaceUntil = t.m.waitLimit(ctx, hangUpAt)
 	}
 	defer t.recordHangUp(ctx, time.Now())
+
+	place := &ticket{keys: t.keys[:len(t.request.Operations)], wake: pacing.NewSignal(), rank: rankNone}
+	token, e := t.awaitStart(ctx, place)
+	leave := func() { t.m.startQueues.leave(place) }
+	switch {
+	case e != nil:
+		leave()
+		return Result{}, notApplied(e)
+	case isRecorded(token):
+		leave()
+		return t.replay(ctx, token)
+	}
+
+	result, e := t.makeAttempts(ctx)
+	if e != nil && e.Code == api.CodeOverloaded {
+		time.AfterFunc(overloadPause, leave)
+	} else {
+		leave()
+	}
+	return result, e
+}
+
+// makeAttempts makes attempts until one is not defeated by other requests, or until waitUntil.
+func (t *transaction) makeAttempts(ctx context.Context) (Result, *request.Error) {
+	backoff := pacing.Backoff{Initial: time.Millisecond, Max: 200 * time.Millisecond}
+	lock := register.Lock{Patience: minPatience}
 	for {
+		if !time.Now().Before(t.keepPlaceUntil) {
+			// Its client may be more patient than predicted, so the transaction does not fail.
+			lock.Began = t.m.registers.LockTime()
+			t.keepPlaceUntil = t.waitUntil
+		}
 		t.receipt.Attempts++
 		// A transaction that has already waited for long keeps its place in the queues.
 		if t.receipt.Attempts <= politeAttempts && lock.Patience == minPatience {
@@ -56,11 +85,6 @@ func (t *transaction) runWithLocks(ctx context.Context) (Result, *request.Error)
 
 		if time.Since(start) >= lock.Patience {
 			lock.Patience = min(2*lock.Patience, maxPatience)
-		}
-		if !time.Now().Before(t.keepPlaceUntil) {
-			// Its client may be more patient than predicted, so the transaction does not fail.
-			lock.Began = t.m.registers.LockTime()
-			t.keepPlaceUntil = t.waitUntil
 		}
 		delay := rand.N(backoff.Next())
 		if delay >= time.Until(t.waitUntil) || pacing.Sleep(ctx, delay) != nil {

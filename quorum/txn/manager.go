@@ -43,6 +43,7 @@ type Registers interface {
 	Leads(key ring.Key) bool
 	HasMajority(key ring.Key) bool
 	LockTime() uint64
+	LogBusyKey(key ring.Key, waiters int)
 	Origin(layout *ring.Layout) (name, region string)
 }
 
@@ -74,6 +75,7 @@ type Manager struct {
 	config        Config
 	registers     Registers
 	keysInFlight  *budget.Limit
+	startQueues   startQueues
 	freeSlots     freeSlots
 	hangUps       hangUps
 	commitLatency commitLatency
@@ -103,6 +105,9 @@ type Stats struct {
 
 	// Slots is the number of slots in the cluster at the last sweep, or 0 if another node sweeps.
 	Slots int
+
+	// Waiting is the number of transactions that have not started yet, because a key is busy.
+	Waiting int
 }
 
 // New returns a manager. The caller must call Run, and finally Close.
@@ -113,6 +118,7 @@ func New(config Config) *Manager {
 		config:       config,
 		registers:    config.Registers,
 		keysInFlight: budget.NewDividedLimit("txn_keys", maxKeysInFlight),
+		startQueues:  startQueues{byKey: map[ring.Key][]*ticket{}},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m

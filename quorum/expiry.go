@@ -1,0 +1,89 @@
+package quorum
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum/version"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// All owners find an expired register at the same time, but only one should ask the leader to delete it. So
+// each starts at a random time, proceeds in random order, and skips what is already deleted in its own store.
+// No owner depends on another one.
+
+// backlogPerExpiry is how many queued registers add one concurrent delete, so that expiry keeps up with writes.
+const backlogPerExpiry = 256
+
+// expiredKeys is the set of registers that await RunExpiry. It is safe for concurrent use.
+type expiredKeys struct {
+	mu   sync.Mutex
+	keys map[ring.Key]bool
+}
+
+// Expire queues a register that garbage collection has found expired or locked. It does not block. If too
+// many are queued it does nothing, and garbage collection asks again later.
+func (c *Coordinator) Expire(key ring.Key) {
+	c.expired.mu.Lock()
+	defer c.expired.mu.Unlock()
+	if len(c.expired.keys) < maxQueuedReproposals {
+		c.expired.keys[key] = true
+	}
+}
+
+// takeBatch removes some keys, in the random order of the map, and reports how many remain.
+func (e *expiredKeys) takeBatch() (batch []ring.Key, backlog int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for key := range e.keys {
+		batch = append(batch, key)
+		delete(e.keys, key)
+		if len(batch) > len(e.keys)/backlogPerExpiry {
+			break
+		}
+	}
+	return batch, len(e.keys)
+}
+
+// RunExpiry has the registers that were passed to Expire deleted, until ctx ends. It yields to client
+// requests while the queue is less than half full.
+func (c *Coordinator) RunExpiry(ctx context.Context, throttle pacing.Throttle) {
+	for err := ctx.Err(); err == nil; {
+		start := time.Now()
+		batch, backlog := c.expired.takeBatch()
+		var deletes sync.WaitGroup
+		for _, key := range batch {
+			deletes.Go(func() { c.expire(ctx, key) })
+		}
+		deletes.Wait()
+		if backlog == 0 {
+			err = pacing.Sleep(ctx, rand.N(2*time.Second))
+		} else if backlog < maxQueuedReproposals/2 {
+			err = throttle.Pause(ctx, pacing.Maintenance, time.Since(start))
+		}
+	}
+}
+
+func (c *Coordinator) expire(ctx context.Context, key ring.Key) {
+	if ctx.Err() != nil || !c.tasks.tryAdd() {
+		return
+	}
+	defer c.tasks.done()
+	var object vclock.Object
+	stored, _, err := c.config.Local.Get(key)
+	if err == nil && stored != nil {
+		object, err = vclock.DecodeObject(stored)
+	}
+	switch {
+	case err != nil:
+		c.config.Logger.Warn("cannot read an expired linearizable key", "bucket", key.Bucket, "error", err)
+	case object.IsLocked(): // that can take seconds, and must not delay the batch
+		c.Repropose(key)
+	case version.IsExpiredRegister(object, c.config.Now()):
+		c.repropose(ctx, key)
+	}
+}
