@@ -89,7 +89,7 @@ func TestCompressedSignedRequests(t *testing.T) {
 	f := newReplica(t)
 	password := f.addUser(t, "alice", time.Time{}, "admin")
 	const memoryLimit = 96 << 20
-	memory := budget.New(memoryLimit)
+	memory := budget.New("test", memoryLimit)
 	configure := func(c *Config) {
 		c.Anonymous = 0
 		c.Memory = memory

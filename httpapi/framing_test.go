@@ -13,6 +13,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/budget"
 )
 
 // openWatch starts a watch request that ends after ten seconds at the latest.
@@ -56,7 +57,9 @@ func TestWatchSendsJSONWithLineBreaksInOneLine(t *testing.T) {
 func TestEventStreamSurvivesTemporaryErrors(t *testing.T) {
 	url, s := serve(t, newReplica(t), nil)
 	for _, limit := range s.kv.Limits() { // further watchers get 503
-		require.NoError(t, limit.TryAcquire("", limit.Size()))
+		if limit, ok := limit.(*budget.Limit); ok {
+			require.NoError(t, limit.TryAcquire("", limit.Size()))
+		}
 	}
 	const path = "/v1/watch/b"
 	req, _ := http.NewRequest(http.MethodGet, url+path, nil)

@@ -86,9 +86,9 @@ func (s *Server) stats() metrics.ServerStats {
 	}
 }
 
-// Limits returns the limits on concurrent requests, for metrics.
-func (s *Server) Limits() []*budget.Limit {
-	return append(s.kv.Limits(), s.env.Requests, s.pipelinedCalls)
+// Limits returns the limits on concurrent requests and their memory, for metrics.
+func (s *Server) Limits() []budget.Metered {
+	return append(s.kv.Limits(), s.env.Requests, s.pipelinedCalls, s.env.Memory)
 }
 
 // PipelinedRequests returns how many requests have arrived on pipelines.

@@ -182,7 +182,7 @@ func TestExportWaitsForItsTurn(t *testing.T) {
 	withEndlessListing(t, errors.New("no second page"), func(t *testing.T, _ *pipes, s *Server) {
 		clients := s.config.Memory.NewShare()
 		require.True(t, clients.TryGrow(defaultMemory))
-		pool := budget.NewPool(100 << 10)
+		pool := budget.NewPool("test", 100<<10)
 		other := pool.NewReservation(nil)
 		require.NoError(t, other.AwaitOverdraft(t.Context()))
 

@@ -71,12 +71,12 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 }
 
 // limits returns all counted limits of the node, which docs/operations/limits.md must list.
-func (in *instance) limits() []*budget.Limit {
-	return slices.Concat(in.api.Limits(), in.coordinator.Limits(), in.transactions.Limits())
+func (in *instance) limits() []budget.Metered {
+	return slices.Concat(in.api.Limits(), in.coordinator.Limits(), in.transactions.Limits(), in.server.Limits())
 }
 
 var instanceMetrics = metrics.Table[*instance]{
-	metrics.Series(metrics.Requests.Counter("rondo_limit_rejections_total", "Operations that a limit on concurrency has refused, by limit. Refusals for lack of memory are not counted."),
+	metrics.Series(metrics.Requests.Counter("rondo_limit_rejections_total", "Operations that a limit on concurrency or memory has refused, by limit."),
 		func(in *instance, emit metrics.Emit) {
 			for _, limit := range in.limits() {
 				emit(limit.Rejections(), "limit", limit.Name())

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 )
 
 var limitSeries = regexp.MustCompile(`(?m)^rondo_limit_rejections_total\{limit="(\w+)"\} (\d+)$`)
@@ -47,7 +48,11 @@ func TestLimitsAreDocumented(t *testing.T) {
 
 	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
 		require.Equal(t, wantSeries, a.limitRejections("n1"))
-		for _, limit := range a.s.hosts[0].running().limits() {
+		for _, metered := range a.s.hosts[0].running().limits() {
+			limit, ok := metered.(*budget.Limit)
+			if !ok {
+				continue
+			}
 			documented := rows[limit.Name()]
 			assert.Equal(t, limit.IsDivided(), documented.isDivided, "whether %s is divided", limit.Name())
 			if limit.Name() != "watchers" { // it depends on the machine's limit of open files

@@ -204,12 +204,13 @@ func (c *serverConn) dispatchWhenComplete(j *job, w *waitingRequest) {
 	}
 
 	// An ordinary request could wait for memory, so codeIncomplete asks the caller to resend it as one.
-	j.memory = s.smallBudget.NewShare()
+	memory := s.smallBudget
 	if w.size() > readBuffer {
-		j.memory = s.largeBudget.NewShare()
+		memory = s.largeBudget
 	}
+	j.memory = memory.NewShare()
 	if w.size() > MaxFrame || !j.memory.TryGrow(int64(w.size())) {
-		reject(codeIncomplete, textNoMemory)
+		reject(codeIncomplete, memory.Refusal().Error())
 		return
 	}
 

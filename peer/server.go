@@ -19,7 +19,7 @@ import (
 
 const (
 	textStopping        = "the node is shutting down"
-	textNoMemory        = "too many bytes are waiting on this node"
+	textNoMemory        = "the limit of peer_part_memory is reached"
 	textQueueFull       = "too many requests are waiting on this node"
 	largeRequestTimeout = 2 * time.Minute        // for a large request to arrive; no client waits longer
 	closeFlushTimeout   = 200 * time.Millisecond // for Close to send the last responses
@@ -89,8 +89,8 @@ func NewServer(config Config) (*Server, error) {
 		config:         config,
 		createdAt:      time.Now(),
 		drained:        make(chan struct{}, 1),
-		smallBudget:    budget.New(config.MaxInFlight / 4),
-		largeBudget:    budget.New(config.MaxInFlight * 3 / 4),
+		smallBudget:    budget.New("peer_small_memory", config.MaxInFlight/4),
+		largeBudget:    budget.New("peer_large_memory", config.MaxInFlight*3/4),
 		conns:          map[net.Conn]*serverConn{},
 		sessions:       map[session]*serverConn{},
 		loggedWarnings: map[string]struct{}{},
@@ -453,3 +453,6 @@ func (s *Server) Close() error {
 	}
 	return err
 }
+
+// Limits returns the memory budgets for requests, for metrics.
+func (s *Server) Limits() []budget.Metered { return []budget.Metered{s.smallBudget, s.largeBudget} }

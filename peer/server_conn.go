@@ -190,7 +190,7 @@ func (c *serverConn) handleWrite(f frame, deadline int64) error {
 	if !f.owned {
 		c.memory = c.server.smallBudget.NewShare()
 		if !c.memory.TryGrow(int64(len(object))) {
-			c.respondError(f.header, newRejectionError(codeOverloaded, textNoMemory), true)
+			c.respondError(f.header, newRejectionError(codeOverloaded, c.server.smallBudget.Refusal().Error()), true)
 			return nil
 		}
 	}

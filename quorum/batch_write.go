@@ -116,7 +116,7 @@ func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, 
 		c.store.WriteAll(updates[:count])
 		if time.Now().After(lastStart) {
 			for ; count < len(updates); count++ {
-				updates[count].Err = request.OverloadedError(request.TooManyBytes)
+				updates[count].Err = request.OverloadedError("spent a third of the timeout on earlier writes of the batch")
 			}
 		}
 

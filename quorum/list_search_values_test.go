@@ -101,7 +101,7 @@ func TestSearchOfLargeValues(t *testing.T) {
 			want = append(want, fmt.Sprintf("%04d", i))
 		}
 		putOrders(t, c, values...)
-		memory := budget.New(1 << 30)
+		memory := budget.New("test", 1<<30)
 		o := ListOptions{By: "t", Is: []string{"1"}, Limit: 1000, Values: true}
 		var got []string
 		for range 40 {

@@ -235,7 +235,7 @@ func TestListWithLittleMemory(t *testing.T) {
 			_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), large, WriteOptions{})
 			require.NoError(t, err)
 		}
-		memory := budget.New(8 * size)
+		memory := budget.New("test", 8*size)
 		others, own := memory.NewShare(), memory.NewShare()
 		if !others.TryGrow(5 * size) {
 			t.Fatal("no memory")
@@ -260,7 +260,7 @@ func TestPageReadsOnlyTheValuesThatFit(t *testing.T) {
 			mustWrite(t, c.node(1), ring.NewKey("b", fmt.Sprint(i)), text(strings.Repeat("x", size)), WriteOptions{W: request.All})
 		}
 		for _, fitting := range []int{1, 6} {
-			memory := budget.New(100 * size).NewShare()
+			memory := budget.New("test", 100*size).NewShare()
 			page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 100, Values: true, MaxBytes: fitting * size, Memory: &memory})
 			require.NoError(t, err)
 			assert.Len(t, page.Keys, fitting)
@@ -275,7 +275,7 @@ func TestLargeKeyIsListed(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		mustWrite(t, c.node(1), ring.NewKey("b", "k"), text(strings.Repeat("x", 60_000)), WriteOptions{W: request.All})
-		memory := budget.New(100_000).NewShare()
+		memory := budget.New("test", 100_000).NewShare()
 		page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 10, Values: true, Memory: &memory})
 		require.NoError(t, err)
 		assert.Len(t, page.Keys, 1)

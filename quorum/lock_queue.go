@@ -91,7 +91,7 @@ func newLockQueues() *lockQueues {
 	return &lockQueues{
 		locks:    budget.NewDividedLimit("waiting_locks", maxWaitingLocks),
 		requests: budget.NewDividedLimit("waiting_requests", maxWaitingRequests),
-		bytes:    budget.New(maxWaitingBytes),
+		bytes:    budget.New("lock_queue_memory", maxWaitingBytes),
 		queues:   map[ring.Key]*keyQueue{},
 	}
 }
@@ -139,7 +139,7 @@ func (q *lockQueues) join(w *lockWaiter) *request.Error {
 	}
 	reserved, ok := q.bytes.TryAcquire(int64(w.size), 0)
 	if !ok {
-		return QueueFullError(w.key, "too many bytes of values are already waiting on its leader")
+		return QueueFullError(w.key, q.bytes.Refusal().Error()+" on its leader")
 	}
 	if err := q.placesFor(w).TryAcquire(w.user, 1); err != nil {
 		q.bytes.Release(reserved)

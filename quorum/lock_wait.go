@@ -200,7 +200,7 @@ func (p *proposer) tryProposeAgain(ctx context.Context) (api.Receipt, *request.E
 func (p *proposer) adoptAnswer(answer *chosenVersion) (api.Receipt, *request.Error) {
 	reserved, ok := p.lane().memory.TryAcquire(int64(len(answer.object)), p.reserved) // for the response
 	if !ok {
-		return api.Receipt{}, request.OverloadedError(request.TooManyBytes)
+		return api.Receipt{}, request.LimitError(p.lane().memory.Refusal())
 	}
 	p.reserved += reserved
 	p.object = answer.object

@@ -1,7 +1,9 @@
 package quorum
 
 import (
+	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -78,7 +80,7 @@ func TestBatchReplacesLargeValuesOneAtATime(t *testing.T) {
 				assert.LessOrEqual(t, peakLargeReads(c), len(c.nodes), "one for each coordinator")
 
 				for _, n := range c.nodes {
-					require.True(t, n.coordinator.replacedMemory.TryAcquire(maxReplacedBytes), "a write has kept its memory")
+					require.NoError(t, n.coordinator.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes), "a write has kept its memory")
 				}
 				writes := replaceInBatch(t, c, keys)
 				for _, w := range writes[:smallKeys] {
@@ -86,6 +88,7 @@ func TestBatchReplacesLargeValuesOneAtATime(t *testing.T) {
 				}
 				for _, w := range writes[smallKeys:] {
 					assert.Equal(t, api.NotApplied, errorOf(t, w.Err, api.CodeOverloaded).Outcome)
+					assert.ErrorContains(t, w.Err, "replaced_value_memory")
 				}
 			})
 		})
@@ -126,5 +129,39 @@ func TestBatchOverLargeValuesMakesProgress(t *testing.T) {
 		for _, w := range writes[3:] {
 			assert.Equal(t, api.NotApplied, errorOf(t, w.Err, api.CodeOverloaded).Outcome)
 		}
+	})
+}
+
+// The writes are forwarded, so their coordinator must learn the user from another node.
+func TestLargeDocumentsDoNotStarveAnotherUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newClusterWith(t, 2, "b", request.Bucket{Merge: true, N: 1, R: 1, W: 1, DW: 1})
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		owner := c.owners(key)[0]
+		entry := c.node(1)
+		if entry == owner {
+			entry = c.node(2)
+		}
+		mustWrite(t, entry, key, emptyDocument, WriteOptions{})
+		owner.store.set(func() {
+			owner.store.cold = true
+			owner.store.large = []ring.Key{key}
+			owner.store.journal = owner.coordinator.config.Timeout / 20
+		})
+
+		noisy, cancel := context.WithTimeout(request.WithUser(t.Context(), "noisy"), time.Minute)
+		defer cancel()
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		for range 64 {
+			writers.Go(func() {
+				_, err := entry.coordinator.Put(noisy, key, emptyDocument, WriteOptions{})
+				assert.NoError(t, err)
+			})
+		}
+		time.Sleep(100 * time.Millisecond)
+		_, err := entry.coordinator.Put(request.WithUser(t.Context(), "quiet"), key, emptyDocument, WriteOptions{})
+		assert.NoError(t, err)
 	})
 }

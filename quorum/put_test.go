@@ -510,7 +510,7 @@ func TestNoMemory(t *testing.T) {
 		defer c.close()
 		key := ring.NewKey("b", "k")
 		node := c.owners(key)[0]
-		memory := budget.New(1 << 20)
+		memory := budget.New("test", 1<<20)
 		node.start(Config{Memory: memory})
 		put := func(v string) error {
 			_, err := node.coordinator.Put(t.Context(), key, text(v), WriteOptions{EmptyContext: true})

@@ -108,7 +108,7 @@ func (w *write) updateAndReplicate(ctx context.Context, f *fanOut, fn updateFunc
 	})
 	if !started {
 		f.cohort.Leave()
-		e := request.OverloadedError("too much work waiting for its disk")
+		e := request.LimitError(w.lane().diskWork.Refusal())
 		e.Retry = request.RetryOnOtherOwner
 		return roundResult{}, e
 	}

@@ -33,8 +33,8 @@ func (w *write) reserveReplaced(ctx context.Context) *request.Error {
 	defer cancel()
 	copies := len(w.target.replicas) + 1 // the store reads the object again to update it
 	bytes := min(int64(size)*int64(copies), maxReplacedBytes)
-	if w.c.replacedMemory.Acquire(ctx, bytes) != nil {
-		return request.OverloadedError(request.TooManyBytes)
+	if err := w.c.replacedMemory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
+		return request.LimitError(err)
 	}
 	w.replacedBytes = bytes
 	return nil

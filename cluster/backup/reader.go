@@ -42,7 +42,7 @@ func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error)
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{store: s, codec: codec, backup: b, memory: budget.NewPool(rangeMemory)}, nil
+	return &Reader{store: s, codec: codec, backup: b, memory: budget.NewPool("backup_memory", rangeMemory)}, nil
 }
 
 // Users returns the users in the backup, with their password hashes.

@@ -184,7 +184,7 @@ func (l *Location) findDamage(ctx context.Context, files []File, share map[File]
 func (l *Location) verifyFiles(ctx context.Context, files []File) (map[File]*FileError, error) {
 	failed := map[File]*FileError{}
 	var mu sync.Mutex // guards failed
-	pool := budget.NewPool(rangeMemory)
+	pool := budget.NewPool("backup_memory", rangeMemory)
 	err := ForEachParallel(ctx, concurrency, files, func(file File) error {
 		memory := pool.NewReservation(nil)
 		defer memory.Release()

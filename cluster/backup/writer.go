@@ -109,7 +109,7 @@ func (l *Location) NewWriter(ctx context.Context, recipients Recipients) (*Write
 		codec:      codec,
 		recipients: recipients,
 		rangeBits:  rangeBits,
-		memory:     budget.NewPool(rangeMemory),
+		memory:     budget.NewPool("backup_memory", rangeMemory),
 		backup: Backup{
 			Format:    manifestFormat,
 			Cluster:   l.lineage.Cluster,

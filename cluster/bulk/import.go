@@ -118,7 +118,7 @@ func (e Engine) NewImport(input io.Reader, options ImportOptions) (*Import, erro
 	if err != nil {
 		return nil, err
 	}
-	return &Import{engine: e, options: options, lines: lines, budget: budget.New(buffered), checkpoint: options.Resume}, nil
+	return &Import{engine: e, options: options, lines: lines, budget: budget.New("import_buffer", buffered), checkpoint: options.Resume}, nil
 }
 
 // IsCompressed reports whether the input is compressed, so that offsets are not positions in it.

@@ -73,7 +73,7 @@ func TestDeletePageDoesNotStartAfterTheDeadline(t *testing.T) {
 	coordinator := flakyCoordinator{deletes: map[string]int{}}
 	handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}})
 	var c call.Call
-	env := &call.Env{Now: time.Now, Memory: budget.New(1 << 20), Stopping: t.Context()}
+	env := &call.Env{Now: time.Now, Memory: budget.New("test", 1<<20), Stopping: t.Context()}
 	c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?prefix=a&deadline=2020-01-31T00:00:00Z", nil))
 	c.ParseQuery()
 	ctx, cancel := c.StreamContext()
@@ -92,7 +92,7 @@ func TestDeletePageRetriesOnlyFailedKeys(t *testing.T) {
 		coordinator := flakyCoordinator{deletes: map[string]int{}}
 		handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}})
 		var c call.Call
-		env := &call.Env{Now: time.Now, Memory: budget.New(1 << 20), Logger: slog.New(slog.DiscardHandler)}
+		env := &call.Env{Now: time.Now, Memory: budget.New("test", 1<<20), Logger: slog.New(slog.DiscardHandler)}
 		c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?all=true", nil))
 		c.Bucket = "b"
 

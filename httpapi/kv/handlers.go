@@ -97,7 +97,7 @@ type Config struct {
 type Handlers struct {
 	config      Config
 	tokens      atomic.Pointer[clusterTokens] // cache for tokenCodec
-	watchReads  chan struct{}                 // semaphore for the reads of watchers
+	watchReads  *budget.Queue
 	exportReads *semaphore.Weighted
 
 	watchers      *budget.Limit // watch streams and long polls
@@ -113,19 +113,19 @@ type Handlers struct {
 func New(config Config) *Handlers {
 	return &Handlers{
 		config:        config,
-		watchReads:    make(chan struct{}, maxWatchReads),
+		watchReads:    budget.NewQueue("watch_reads", maxWatchReads),
 		exportReads:   semaphore.NewWeighted(maxExportReads),
 		watchers:      budget.NewDividedLimit("watchers", config.MaxWatchers),
 		prefixDeletes: budget.NewDividedLimit("prefix_deletes", maxPrefixDeletes),
 		transfers:     budget.NewDividedLimit("exports_and_imports", maxTransfers),
-		exportMemory:  budget.NewPool(exportMemory),
-		importMemory:  budget.NewPool(importMemory),
+		exportMemory:  budget.NewPool("export_memory", exportMemory),
+		importMemory:  budget.NewPool("import_memory", importMemory),
 	}
 }
 
-// Limits returns the limits on concurrent requests, for metrics.
-func (h *Handlers) Limits() []*budget.Limit {
-	return []*budget.Limit{h.watchers, h.prefixDeletes, h.transfers}
+// Limits returns the limits on concurrent requests and their memory, for metrics.
+func (h *Handlers) Limits() []budget.Metered {
+	return []budget.Metered{h.watchers, h.prefixDeletes, h.transfers, h.watchReads, h.exportMemory, h.importMemory}
 }
 
 // WatcherCount returns the number of open watch streams and long polls.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
@@ -40,7 +41,7 @@ func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Conte
 		InNode:    true,
 		Memory:    pool,
 		PageReads: h.exportReads,
-		Evict:     func() { abort(errEvicted) },
+		Evict:     func() { abort(fmt.Errorf("%w: %w", pool.Refusal(), errEvicted)) },
 	}
 	return ctx, engine, cancel
 }
@@ -49,7 +50,7 @@ func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Conte
 // that of the request that has failed, if there is one.
 func transferProblem(ctx context.Context, c *call.Call, err error) *api.Problem {
 	if errors.Is(context.Cause(ctx), errEvicted) {
-		return c.ProblemFor(&request.Error{Code: api.CodeOverloaded, Detail: errEvicted.Error()})
+		return c.ProblemFor(&request.Error{Code: api.CodeOverloaded, Detail: context.Cause(ctx).Error()})
 	}
 	err = call.StreamError(ctx, err)
 	if errors.As(err, new(*request.Error)) {

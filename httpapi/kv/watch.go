@@ -144,12 +144,10 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 func (h *Handlers) readForWatcher(ctx context.Context, c *call.Call, key string, options quorum.ReadOptions) (quorum.ReadResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	select {
-	case h.watchReads <- struct{}{}:
-		defer func() { <-h.watchReads }()
-	case <-ctx.Done():
-		return quorum.ReadResult{}, request.OverloadedError("too many concurrent reads for watchers")
+	if err := h.watchReads.Acquire(ctx, c.QuotaAccount().User(), 1); err != nil {
+		return quorum.ReadResult{}, request.LimitError(err)
 	}
+	defer h.watchReads.Release(1)
 	c.BucketID, _ = h.config.Buckets.Resolve(c.Bucket) // a watch follows the name if the bucket is dropped
 	return h.config.Coordinator.Get(ctx, ring.NewKey(c.BucketID, key), options)
 }

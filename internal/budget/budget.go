@@ -8,7 +8,8 @@ import "sync"
 // avoids the lock for small requests; the limit on concurrent requests bounds those. A nil Budget
 // is unlimited. It is safe for concurrent use.
 type Budget struct {
-	mu     sync.Mutex // guards all fields but limit
+	meter
+	mu     sync.Mutex // guards the fields below, except limit
 	freed  sync.Cond  // signaled when bytes are released
 	limit  int64
 	used   int64
@@ -18,8 +19,8 @@ type Budget struct {
 }
 
 // New returns a budget of limit bytes.
-func New(limit int64) *Budget {
-	b := &Budget{limit: limit}
+func New(name string, limit int64) *Budget {
+	b := &Budget{meter: meter{name: name}, limit: limit}
 	b.freed.L = &b.mu
 	return b
 }
@@ -34,6 +35,7 @@ func (b *Budget) TryAcquire(n, before int64) (taken int64, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.canGrant(n, before) {
+		b.rejections.Add(1)
 		return 0, false
 	}
 	b.used += n
@@ -66,6 +68,7 @@ func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.canGrantTo(s, n) {
+		b.rejections.Add(1)
 		return 0, false
 	}
 	b.charge(s, n)

@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // A request larger than the whole budget waits until the others use less than half of it.
 func TestWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100)
+		b := New("test", 100)
 		if !b.Acquire(60, 0) {
 			t.Fatal("got no room in an empty budget")
 		}
@@ -38,7 +39,7 @@ func TestWait(t *testing.T) {
 // Requests that hold memory and wait for more never deadlock.
 func TestGrowingRequestsDoNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100)
+		b := New("test", 100)
 		var group sync.WaitGroup
 		for range 20 {
 			group.Go(func() {
@@ -61,7 +62,7 @@ func TestGrowingRequestsDoNotDeadlock(t *testing.T) {
 // Regardless of how an account acquires memory, another request of any size still fits.
 func TestAccountLeavesRoom(t *testing.T) {
 	for _, size := range []int64{10, 500, 900, 5000} {
-		b := New(1000)
+		b := New("test", 1000)
 		var greedy, other Account
 		first := b.NewShareFor(&greedy)
 		if !first.TryGrow(size) {
@@ -91,7 +92,7 @@ func TestAccountLeavesRoom(t *testing.T) {
 // A request is never refused because of its own shares, but they all count against other requests.
 func TestSharesOfOneRequestCountAsOne(t *testing.T) {
 	for name, account := range map[string]*Account{"with an account": {}, "without one": nil} {
-		b := New(1000)
+		b := New("test", 1000)
 		page := b.NewShareFor(account)
 		read := page.NewSibling()
 		nested := read.NewSibling()
@@ -116,7 +117,7 @@ func TestSharesOfOneRequestCountAsOne(t *testing.T) {
 // Users with one large request each leave room for the others, and at most two exceed the budget.
 func TestLargeRequestsLeaveRoom(t *testing.T) {
 	for _, sizes := range [][]int64{{5000, 5000}, {499, 499}, {5000, 5000, 250}} {
-		b := New(1000)
+		b := New("test", 1000)
 		var held []Share
 		for _, size := range sizes {
 			s := b.NewShareFor(new(Account))
@@ -138,4 +139,15 @@ func TestLargeRequestsLeaveRoom(t *testing.T) {
 		assert.Zero(t, b.used, "%v", sizes)
 		assert.Zero(t, b.excess, "%v", sizes)
 	}
+}
+
+func TestBudgetCountsRefusals(t *testing.T) {
+	b := New("test", 100)
+	first := b.NewShare()
+	require.True(t, first.TryGrow(100))
+	second := b.NewShare()
+	require.False(t, second.TryGrow(10))
+	_, ok := b.TryAcquire(10, 0)
+	require.False(t, ok)
+	require.EqualValues(t, 2, b.Rejections())
 }

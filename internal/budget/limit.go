@@ -12,10 +12,9 @@ import (
 // A limit may be divided among users by the rule of IsFairShare. The user "" is exempt from that rule,
 // and costs one atomic addition. docs/operations/limits.md lists the limits of a node.
 type Limit struct {
-	name       string
-	size       int
-	inUse      atomic.Int64 // includes, for a moment, units that are being refused
-	rejections atomic.Uint64
+	meter
+	size  int
+	inUse atomic.Int64 // includes, for a moment, units that are being refused
 
 	mu     sync.Mutex     // guards the entries of byUser
 	byUser map[string]int // nil unless the limit is divided; has no zero entries
@@ -24,12 +23,12 @@ type Limit struct {
 // NewLimit returns a limit of size units that ignores users. name is a plural noun in snake case, which
 // identifies the limit in errors and metrics.
 func NewLimit(name string, size int) *Limit {
-	return &Limit{name: name, size: size}
+	return &Limit{meter: meter{name: name}, size: size}
 }
 
 // NewDividedLimit is NewLimit for a limit that is divided among users.
 func NewDividedLimit(name string, size int) *Limit {
-	return &Limit{name: name, size: size, byUser: map[string]int{}}
+	return &Limit{meter: meter{name: name}, size: size, byUser: map[string]int{}}
 }
 
 // IsFairShare reports whether a user who holds some units may take n more of the free ones. A user may
@@ -87,9 +86,6 @@ func (l *Limit) Release(user string, n int) {
 	}
 }
 
-// Name returns the name of the limit in errors and metrics.
-func (l *Limit) Name() string { return l.name }
-
 // Size returns how many units all users together may hold.
 func (l *Limit) Size() int { return l.size }
 
@@ -98,6 +94,3 @@ func (l *Limit) IsDivided() bool { return l.byUser != nil }
 
 // InUse returns how many units all users together hold.
 func (l *Limit) InUse() int { return int(l.inUse.Load()) }
-
-// Rejections returns how often TryAcquire has failed.
-func (l *Limit) Rejections() uint64 { return l.rejections.Load() }

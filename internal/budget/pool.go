@@ -20,6 +20,7 @@ var ErrPoolExhausted = errors.New("the memory pool is exhausted")
 //
 // A nil Pool is unlimited. It is safe for concurrent use.
 type Pool struct {
+	meter
 	size      int64
 	overdraft chan struct{} // has an element while a reservation holds the overdraft
 
@@ -32,8 +33,8 @@ type Pool struct {
 const MaxTurn = time.Minute
 
 // NewPool returns a pool of size bytes.
-func NewPool(size int64) *Pool {
-	return &Pool{size: size, overdraft: make(chan struct{}, 1)}
+func NewPool(name string, size int64) *Pool {
+	return &Pool{meter: meter{name: name}, size: size, overdraft: make(chan struct{}, 1)}
 }
 
 // tryAdd adds n bytes, which may be negative, to those in use, unless they do not fit.
@@ -140,6 +141,7 @@ func (r *Reservation) evictIfOverdue(turn <-chan struct{}) {
 		case <-time.After(MaxTurn):
 		}
 		if r.pool.hasWaiters() {
+			r.pool.rejections.Add(1)
 			r.evict()
 			return
 		}

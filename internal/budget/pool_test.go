@@ -14,7 +14,7 @@ import (
 // All reservations hold a part of the pool, and then need more than all of it.
 func TestPoolServesLargeReservationsInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pool := NewPool(80)
+		pool := NewPool("test", 80)
 		began := time.Now()
 		var workers sync.WaitGroup
 		for i := range 8 {
@@ -35,7 +35,7 @@ func TestPoolServesLargeReservationsInTurn(t *testing.T) {
 
 func TestPoolEvictsOnlyWhileOthersWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pool := NewPool(10)
+		pool := NewPool("test", 10)
 		slowWork, evict := context.WithCancel(t.Context())
 		slow := pool.NewReservation(evict)
 		require.NoError(t, slow.TryAdd(11))
@@ -51,7 +51,7 @@ func TestPoolEvictsOnlyWhileOthersWait(t *testing.T) {
 }
 
 func TestGuaranteedShareLeavesRoomForOthers(t *testing.T) {
-	b := New(100)
+	b := New("test", 100)
 	client := b.NewShare()
 	require.True(t, client.TryGrow(100))
 	job := b.NewGuaranteedShare(&Account{})

@@ -93,7 +93,7 @@ func OverloadedError(excess string) *Error {
 	return overloaded("this node has " + excess + " already")
 }
 
-// LimitError returns the error for an operation that a budget.Limit of this node has refused.
+// LimitError returns the error for an operation that a limit or budget of this node has refused.
 func LimitError(refusal error) *Error {
 	return overloaded(refusal.Error() + " on this node")
 }
@@ -132,8 +132,8 @@ func DescribeKey(key ring.Key) string {
 	return fmt.Sprintf("key %q of bucket %s", key.Name, ring.BucketName(key.Bucket))
 }
 
-// TooManyBytes is the argument of OverloadedError when a request or response exceeds the memory budget.
-const TooManyBytes = "too many bytes of requests and responses in memory"
+// TooManyBytes is the argument of OverloadedError when the budget.Share of a client request cannot grow.
+const TooManyBytes = "reached the limit of request_memory"
 
 // ErrSettingsFull is the Error.Err of a change for which the settings of all buckets have no room.
 var ErrSettingsFull = errors.New("the bucket settings are full")

@@ -141,7 +141,7 @@ func (m *Manager) Stats() Stats {
 }
 
 // Limits returns the limits on concurrent transactions, for metrics.
-func (m *Manager) Limits() []*budget.Limit { return []*budget.Limit{m.keysInFlight} }
+func (m *Manager) Limits() []budget.Metered { return []budget.Metered{m.keysInFlight} }
 
 func (m *Manager) updateStats(update func(*Stats)) {
 	m.mu.Lock()

@@ -28,8 +28,12 @@ var (
 	// reservedUnits has an element for each unit in use.
 	reservedUnits = make(chan struct{}, memoryUnits)
 
-	// reserving is held while units are taken. Two callers that each had a part could otherwise deadlock.
-	reserving sync.Mutex
+	// reserving is full while units are taken. Two callers that each had a part could otherwise deadlock.
+	reserving = make(chan struct{}, 1)
+
+	// turns lets one caller of each size queue for reserving, so that a backlog of large documents does not
+	// starve smaller ones. Sizes stand in for users, whom a replica does not know.
+	turns [memoryUnits + 1]sync.Mutex
 )
 
 // Reserve waits until there is memory to decode stored versions and JSON texts. The caller must call
@@ -48,8 +52,10 @@ func Reserve(versions []vclock.Sibling, texts ...[]byte) (release func()) {
 		return func() {}
 	}
 
-	reserving.Lock()
-	defer reserving.Unlock()
+	turns[units].Lock()
+	defer turns[units].Unlock()
+	reserving <- struct{}{}
+	defer func() { <-reserving }()
 	for range units {
 		reservedUnits <- struct{}{}
 	}
