@@ -507,7 +507,7 @@ func (n *memNode) Call(ctx context.Context, to ring.NodeID, layout uint64, op pe
 			"read_batch": r.serving().Replica().HandleReadBatch, "prepare": r.serving().Replica().HandlePrepare,
 			"forwarded_batch": r.serving().HandleForwardedBatch, "lease": r.serving().HandleLeaseUpdate,
 		}
-		return handle[class](ctx, n.id, layout, slices.Clone(request))
+		return handle[class](remoteContext{ctx}, n.id, layout, slices.Clone(request))
 	})
 }
 
@@ -693,4 +693,15 @@ const (
 func settingsOf(l *ring.Layout) uint64 {
 	version, _ := l.Settings()
 	return version
+}
+
+// remoteContext hides the caller's user from a handler, as a real network does.
+type remoteContext struct{ context.Context }
+
+func (c remoteContext) Value(key any) any {
+	value := c.Context.Value(key)
+	if value == request.UserOf(c.Context) {
+		return nil
+	}
+	return value
 }

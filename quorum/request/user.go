@@ -5,7 +5,7 @@ import "context"
 type userKey struct{}
 
 // WithUser returns a context whose operations count against a user's share of the limits on
-// listings, batches, transactions and waiting for locked keys. It has nothing to do with authorization.
+// listings, batches, transactions and queues. It has nothing to do with authorization.
 func WithUser(ctx context.Context, user string) context.Context {
 	if user == "" {
 		return ctx
