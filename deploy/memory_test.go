@@ -5,6 +5,7 @@ package deploy_test
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -62,6 +63,106 @@ func TestTransfersFitInOneGiB(t *testing.T) {
 		c.step("eight huge key fields", func() { c.importBombs("?key_field=id", `{"id":"`) })
 		c.step("eight huge keys", func() { c.importBombs("", `{"value":1,"key":"`) })
 	})
+}
+
+// The memory budgets add up to more than 1 GiB. No node is killed when all kinds of large work use them at
+// once, and each kind completes.
+func TestConcurrentWorkFitsInOneGiB(t *testing.T) {
+	effort.Require(t, effort.Nightly)
+	c := startLimitedCluster(t, newEngine(t))
+	const keys = 3
+	file := make([]byte, 16<<20)
+	rand.NewChaCha8([32]byte{}).Read(file)
+	document := fmt.Appendf(nil, `{"padding":"%x"}`, file[:6<<20])
+	fields := []byte(`{"n":0`)
+	for i := range 40_000 {
+		fields = fmt.Appendf(fields, `,"%d":{"a":1}`, i)
+	}
+	fields = append(fields, '}')
+
+	c.step("write", func() {
+		c.send(http.MethodPut, "/v1/buckets/documents", []byte(`{"resolve":"merge"}`))
+		c.send(http.MethodPut, "/v1/buckets/registers", []byte(`{"consistency":"linearizable"}`))
+		for i := range keys {
+			for prefix, value := range map[string][]byte{"files/": file, "documents/": document, "documents/fields": fields, "registers/": document} {
+				c.send(http.MethodPut, fmt.Sprintf("/v1/kv/%s%d?timeout=60s", prefix, i), value)
+			}
+		}
+	})
+	lines := c.send(http.MethodGet, "/v1/export/files", nil)
+
+	patch := []byte(`{"n":{"$add":1}}`)
+	loads := []struct {
+		method string
+		path   string // KEY stands for the number of the client
+		body   []byte
+	}{
+		{http.MethodPut, "/v1/kv/uploads/KEY?timeout=60s", file},
+		{http.MethodGet, "/v1/kv/files/KEY?timeout=60s", nil},
+		{http.MethodGet, "/v1/kv/files?values=true&timeout=60s", nil},
+		{http.MethodPatch, "/v1/kv/documents/KEY?timeout=60s", patch},
+		{http.MethodPatch, "/v1/kv/documents/fieldsKEY?timeout=60s", patch},
+		{http.MethodPatch, "/v1/kv/registers/KEY?timeout=60s", patch},
+		{http.MethodPost, "/v1/txn?timeout=60s", fmt.Appendf(nil, `[{"bucket":"registers","put":"txn","value":"%x"}]`, file[:1<<20])},
+		{http.MethodGet, "/v1/export/files", nil},
+		{http.MethodPost, "/v1/import/importedKEY", lines},
+	}
+	c.step("everything at once", func() {
+		end := time.Now().Add(30 * time.Second)
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		for _, load := range loads {
+			for i := range keys {
+				path := strings.ReplaceAll(load.path, "KEY", fmt.Sprint(i))
+				clients.Go(func() { c.repeatUntil(end, load.method, path, load.body) })
+			}
+		}
+		for time.Now().Before(end) {
+			c.runJob("/v1/backups", `{}`)
+			c.runJob("/v1/backups/latest/restore", `{"bucket":"files","as":"restored","overwrite":true}`)
+		}
+	})
+}
+
+// repeatUntil repeats a request until the time is over and it has succeeded once. It tolerates 503 and 504,
+// because the load saturates the machine. It may run on any goroutine.
+func (c *limitedCluster) repeatUntil(end time.Time, method, path string, body []byte) {
+	ctx, cancel := context.WithDeadline(c.t.Context(), end.Add(80*time.Second))
+	defer cancel()
+	statuses := map[int]int{}
+	for time.Now().Before(end) || statuses[http.StatusOK] == 0 {
+		status, start, err := c.sendOnce(ctx, method, path, body)
+		if !assert.NoError(c.t, err, "%s %s after %v", method, path, statuses) {
+			return
+		}
+		statuses[status]++
+		if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
+			time.Sleep(time.Second) // as Retry-After asks
+			continue
+		}
+		if !assert.Equal(c.t, http.StatusOK, status, "%s %s: %s", method, path, start) {
+			return
+		}
+	}
+	c.t.Logf("%s %s: %v", method, path, statuses)
+}
+
+// sendOnce reads the whole response to a request, and returns the start of its body.
+func (c *limitedCluster) sendOnce(ctx context.Context, method, path string, body []byte) (status int, start []byte, err error) {
+	req, err := http.NewRequestWithContext(ctx, method, c.url+path, bytes.NewReader(body))
+	if err != nil {
+		return 0, nil, err
+	}
+	response, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer response.Body.Close()
+	start, err = io.ReadAll(io.LimitReader(response.Body, 1024))
+	if err == nil {
+		_, err = io.Copy(io.Discard, response.Body)
+	}
+	return response.StatusCode, start, err
 }
 
 // limitedCluster has nodes in containers of 1 GiB without swap, which are not restarted.
