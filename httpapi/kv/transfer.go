@@ -23,7 +23,7 @@ const maxExportReads = 2
 
 // The sizes of the pools that all exports and all imports of a node share, in bytes.
 const (
-	exportMemory = 96 << 20
+	exportMemory = 48 << 20
 	importMemory = 32 << 20
 )
 

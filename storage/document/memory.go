@@ -14,7 +14,7 @@ const (
 	memoryUnit = 8 << 20
 
 	// memoryUnits limits the decoded documents of a process. One that needs more is decoded alone.
-	memoryUnits = 24
+	memoryUnits = 12
 
 	// These are upper bounds in bytes, for the parsed JSON and the document together.
 	memoryPerField  = 400
