@@ -40,7 +40,7 @@ import (
 
 // requestMemory limits the bytes that large client requests and responses may use on this node,
 // including the copies in transit to other nodes. Requests from other nodes may use as much again.
-// All other limits on bytes in flight are derived from it.
+// docs/operations/limits.md lists the other budgets.
 const requestMemory = 96 << 20
 
 // The parts implement the interfaces of the packages that call them.

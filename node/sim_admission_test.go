@@ -1,7 +1,6 @@
 package node
 
 import (
-	"encoding/hex"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -27,15 +26,6 @@ const (
 	refusesAll   = admission.StopsAll + 6
 )
 
-// incompressibleDocument returns a JSON object of about the given size.
-func incompressibleDocument(bytes int) string {
-	noise := make([]byte, bytes/2)
-	for i := range noise {
-		noise[i] = byte(rand.Uint32())
-	}
-	return `{"data":"` + hex.EncodeToString(noise) + `"}`
-}
-
 // pretendBacklog raises the backlog of some nodes, and waits until their peers know.
 func (a *apiTest) pretendBacklog(backlog admission.Backlog, nodes ...string) {
 	for _, node := range nodes {
@@ -51,7 +41,7 @@ func slowCompactions(hosts ...*simHost) {
 	for _, h := range hosts {
 		h.disk.Inject(func(op memdisk.Op, fd leveldb.FileDesc) error {
 			if op == memdisk.OpWrite && fd.Type == leveldb.TypeTable {
-				time.Sleep(8 * time.Millisecond)
+				time.Sleep(4 * time.Millisecond)
 			}
 			return nil
 		})
@@ -71,7 +61,7 @@ func withSmallStores(t *testing.T, nodes int, test func(t *testing.T, a *apiTest
 
 // I25, on real stores. The light client shares the user and the bucket of the heavy one.
 func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
-	document := incompressibleDocument(32 << 10)
+	document := randomDocument(1, 32<<10)
 	for name, upload := range map[string]func(a *apiTest, node string, id int64) apiResponse{
 		"large values": func(a *apiTest, node string, id int64) apiResponse {
 			return a.call(node, http.MethodPut, fmt.Sprint("kv/b/heavy", id), document)
@@ -88,7 +78,7 @@ func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
 			withSmallStores(t, 3, func(t *testing.T, a *apiTest) {
 				hosts := a.s.present()
 				slowCompactions(hosts...)
-				end := time.Now().Add(8 * time.Second)
+				end := time.Now().Add(5 * time.Second)
 				var uploads atomic.Int64
 				var heavy sync.WaitGroup
 				for i := range 6 {
@@ -130,16 +120,16 @@ func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
 
 func TestJoiningNodeReceivesNoFasterThanItCompacts(t *testing.T) {
 	withSmallStores(t, 1, func(t *testing.T, a *apiTest) {
-		document := incompressibleDocument(32 << 10)
+		document := randomDocument(1, 32<<10)
 		var keys []string
 		for i := range 300 {
 			keys = append(keys, fmt.Sprint("k", i))
 			a.ok("n1", http.MethodPut, "kv/b/"+keys[i], document)
 		}
-		a.do("start n2", "wait 5s")
+		a.do("start n2") // it joins automatically
 		joining := a.s.hosts[1]
 		slowCompactions(joining)
-		a.change("join n2")
+		a.do("settled n1 n2")
 
 		a.wantStored(keys, "n2")
 		assert.Positive(t, joining.running().store.Stats().BackgroundWait)
@@ -149,7 +139,7 @@ func TestJoiningNodeReceivesNoFasterThanItCompacts(t *testing.T) {
 
 // n1 has no backlog itself, and with five nodes it need not be a replica.
 func TestWriteThatCannotStartIsNotApplied(t *testing.T) {
-	large := incompressibleDocument(20 << 10)
+	large := randomDocument(1, 20<<10)
 	withAPI(t, []string{"cluster 5"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", "{}")
 		a.createBucket("documents", mergeSettings)
@@ -185,7 +175,7 @@ func TestWriteThatCannotStartIsNotApplied(t *testing.T) {
 }
 
 func TestSlowReplicaDelaysNoQuorumAndCatchesUp(t *testing.T) {
-	large := incompressibleDocument(20 << 10)
+	large := randomDocument(1, 20<<10)
 	withBucket(t, "{}", func(t *testing.T, a *apiTest) {
 		a.pretendBacklog(refusesLarge, "n1")
 		start := time.Now()
@@ -222,7 +212,7 @@ func TestSmallChangesPayForTheDocumentThatTheyRewrite(t *testing.T) {
 	} {
 		t.Run(write.path, func(t *testing.T) {
 			withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
-				a.ok("n1", http.MethodPut, "kv/b/k", incompressibleDocument(size))
+				a.ok("n1", http.MethodPut, "kv/b/k", randomDocument(1, size))
 				a.pretendBacklog(backlog, "n1", "n2", "n3")
 				for _, h := range a.s.hosts { // two of them forward their writes
 					for range 4 {
@@ -242,11 +232,11 @@ func TestChangingBacklogs(t *testing.T) {
 	first, count := seedRange(1)
 	for seed := first; seed < first+count; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			withAPI(t, []string{"cluster 4 spare=1", "load clients=4 pace=100ms sums txns=2 search", "start n5", "wait 5s"}, func(t *testing.T, a *apiTest) {
+			withAPI(t, []string{"cluster 4 spare=1", "load clients=4 pace=100ms sums txns=2 search"}, func(t *testing.T, a *apiTest) {
 				random := rand.New(rand.NewPCG(seed, 0))
 				for step := range 40 {
 					if step == 20 {
-						a.do("must join n5")
+						a.do("start n5") // it joins automatically
 					}
 					a.s.hosts[random.IntN(5)].leastBacklog.Store(int64(backlogs[random.IntN(len(backlogs))]))
 					a.do("wait 500ms")

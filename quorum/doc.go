@@ -80,6 +80,7 @@
 //	lock_wait.go, lock_queue.go requests that wait for a locked key
 //	lease.go                    tells leaders which of those requests are still wanted
 //	repropose.go, expiry.go     rewrite registers, and delete expired ones, in the background
+//	write_admission.go          delays heavy writers while compaction is behind
 //	tasks.go, pressure.go       background goroutines, and load measurement
 //
 // [Coordinator.List] documents listing and search. The replica's side of all messages is in package

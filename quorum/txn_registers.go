@@ -24,6 +24,16 @@ func (c *Coordinator) TxnRegisters() TxnRegisters { return TxnRegisters{c} }
 // NewLease returns the lease for the locks of an attempt. The caller must call End.
 func (r TxnRegisters) NewLease(id register.TxnID) *Lease { return r.c.newLease(leaseOfAttempt(id)) }
 
+// Admit waits until the replicas of some keys can compact values of the given sizes, or fails with
+// api.CodeOverloaded. A transaction calls it before it takes a lock, because its later steps never wait.
+func (r TxnRegisters) Admit(ctx context.Context, keys []ring.Key, valueBytes func(index int) int) (*Ticket, *request.Error) {
+	ticket := r.c.admission.newTicket(ctx)
+	for i, key := range keys {
+		ticket.add(key, WriteOptions{}, valueBytes(i))
+	}
+	return ticket, ticket.await(ctx)
+}
+
 // LockOptions tunes one lock.
 type LockOptions struct {
 	// Lease is that of the attempt. With nil, any waiter aborts the attempt after a second.

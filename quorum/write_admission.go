@@ -153,6 +153,7 @@ func (a *writeAdmission) refuse(bucket string) *request.Error {
 // of them is paced.
 type Ticket struct {
 	admission *writeAdmission
+	user      string
 	byBucket  map[string]*demand
 }
 
@@ -164,39 +165,45 @@ type demand struct {
 	backlog admission.Backlog // of slowest, when the request arrived
 }
 
-// newTicket assigns writes to their flows. It skips those that are going to fail anyway.
+// newTicket returns a ticket for some writes, to which add can add more.
 func (a *writeAdmission) newTicket(ctx context.Context, writes ...Write) *Ticket {
 	if !a.isActive() {
 		return nil
 	}
-	ticket := &Ticket{admission: a, byBucket: map[string]*demand{}}
-	for i := range writes {
-		w := &writes[i]
-		if w.Err != nil {
-			continue
-		}
-		t, e := a.c.writeTarget(w.Key, w.Options)
-		if e != nil {
-			continue
-		}
-		backlog := a.backlogFor(t)
-		if backlog < admission.Paced {
-			continue
-		}
-
-		d := ticket.byBucket[w.Key.Bucket]
-		if d == nil {
-			d = &demand{flow: admission.Flow{User: request.UserOf(ctx), Bucket: w.Key.Bucket}}
-			ticket.byBucket[w.Key.Bucket] = d
-		}
-		d.bytes += admission.KeyOverhead + len(w.Value.Bytes)
-		d.flow.Class = admission.SizeClass(d.bytes)
-		if backlog > d.backlog {
-			d.slowest = t
-			d.backlog = backlog
+	ticket := &Ticket{admission: a, user: request.UserOf(ctx), byBucket: map[string]*demand{}}
+	for _, w := range writes {
+		if w.Err == nil {
+			ticket.add(w.Key, w.Options, len(w.Value.Bytes))
 		}
 	}
 	return ticket
+}
+
+// add assigns a write to its flow, if it is paced.
+func (t *Ticket) add(key ring.Key, options WriteOptions, valueBytes int) {
+	if t == nil {
+		return
+	}
+	replicas, e := t.admission.c.writeTarget(key, options)
+	if e != nil {
+		return // the write itself reports that
+	}
+	backlog := t.admission.backlogFor(replicas)
+	if backlog < admission.Paced {
+		return
+	}
+
+	d := t.byBucket[key.Bucket]
+	if d == nil {
+		d = &demand{flow: admission.Flow{User: t.user, Bucket: key.Bucket}}
+		t.byBucket[key.Bucket] = d
+	}
+	d.bytes += admission.KeyOverhead + valueBytes
+	d.flow.Class = admission.SizeClass(d.bytes)
+	if backlog > d.backlog {
+		d.slowest = replicas
+		d.backlog = backlog
+	}
 }
 
 // await returns nil once the writes may start. It leaves them half of the time, because a write that starts

@@ -291,14 +291,14 @@ func (c *Collector) DropCollected(ctx context.Context) {
 // dropCollectedInGroup removes the collected objects of one group in batches, yielding to client
 // requests.
 func (c *Collector) dropCollectedInGroup(ctx context.Context, group ring.ReplicaGroup) error {
+	task := c.config.Throttle.Begin(pacing.Maintenance)
 	for {
-		start := time.Now()
 		dropped, more, err := c.config.Store.Collect(group, dropBatchSize)
 		c.collected.Add(uint64(dropped))
 		if err != nil || !more || dropped == 0 {
 			return err
 		}
-		if err := c.config.Throttle.Pause(ctx, pacing.Maintenance, time.Since(start)); err != nil {
+		if err := task.YieldForWrite(ctx, dropped, 0); err != nil {
 			return err
 		}
 	}

@@ -191,6 +191,7 @@ func (r *lockRound) lockKey(ctx context.Context, i int, lock register.Lock, opti
 	case e == nil:
 		r.objects[i] = object
 		r.t.lockedAt[i] = time.Now()
+		r.t.admission.Charge(key.Bucket, 2*len(object.Siblings[0].Value)) // the lock and its release rewrite it
 		e = r.recordSize(i, len(object.Siblings[0].Value))
 	case e.ValueSize > 0:
 		e = r.recordSize(i, e.ValueSize)

@@ -31,6 +31,7 @@ const (
 
 // Registers operates on single registers. quorum.TxnRegisters implements it, and documents the methods.
 type Registers interface {
+	Admit(ctx context.Context, keys []ring.Key, valueBytes func(index int) int) (*quorum.Ticket, *request.Error)
 	NewLease(id register.TxnID) *quorum.Lease
 	Lock(ctx context.Context, key ring.Key, lock register.Lock, options quorum.LockOptions) (vclock.Object, *request.Error)
 	Release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error
@@ -168,11 +169,19 @@ func (m *Manager) Transact(ctx context.Context, req Request) (Result, error) {
 	return result, nil
 }
 
-// admit validates a request, and counts its keys as in flight until the caller calls dropReference.
+// admit validates a request, waits for compaction, and counts its keys as in flight until the caller calls
+// dropReference.
 func (m *Manager) admit(ctx context.Context, req Request) (*transaction, *request.Error) {
 	t, e := m.newTransaction(req)
 	if e != nil {
 		return nil, e
+	}
+	if t.writes {
+		valueBytes := func(i int) int { return req.Operations[i].ValueBytes }
+		t.admission, e = m.registers.Admit(ctx, t.keys[:len(req.Operations)], valueBytes)
+		if e != nil {
+			return nil, e
+		}
 	}
 	t.user = request.UserOf(ctx)
 	if err := m.keysInFlight.TryAcquire(t.user, len(t.keys)); err != nil {

@@ -37,6 +37,9 @@ type Operation struct {
 	// Writes must be set if Evaluate may return a value.
 	Writes bool
 
+	// ValueBytes is the size of the value or patch that the client has sent, for admission control.
+	ValueBytes int
+
 	// Evaluate returns the value, patch or delete to write, or nil to leave the key unchanged. An error
 	// rejects the transaction. current has one version, which is a tombstone if the key has no value,
 	// and current.MaxTime() is its revision. A nil Evaluate only reads the key.

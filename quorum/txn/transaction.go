@@ -9,6 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
@@ -21,6 +22,8 @@ type transaction struct {
 	user    string     // see request.WithUser
 	keys    []ring.Key // those of request.Operations, followed by that of the token
 	n       int        // the replication factor of its slots
+
+	admission *quorum.Ticket // may be nil
 
 	// token is the index of the token in keys, or -1 if the request has none.
 	token int
