@@ -20,8 +20,7 @@ const (
 	urgentBacklog = admission.Paced / 2
 
 	// backlogAtFullMemtable is the backlog when a memtable has filled before the previous one is flushed.
-	// All writes would then wait for the flush.
-	backlogAtFullMemtable = 45
+	backlogAtFullMemtable = int64(admission.StopsLarge - 1)
 
 	// backlogPerManualFlush is the backlog for each memtable that fills during a manual compaction.
 	backlogPerManualFlush = 8
@@ -34,9 +33,10 @@ type backlogMeter struct {
 	memtableBytes  int64
 	intendedLevel1 int64 // in bytes
 
-	ofLevels    atomic.Int64          // the backlog, apart from flushes and manual compactions
-	manualSince atomic.Pointer[int64] // Disk.JournalOffset when a manual compaction began; nil if there is none
-	writeRate   atomic.Int64          // bytes that journals have recently received per second
+	ofLevels      atomic.Int64          // the backlog, apart from flushes and manual compactions
+	manualSince   atomic.Pointer[int64] // Disk.JournalOffset when a manual compaction began; nil if there is none
+	awaitingFlush atomic.Int64          // bytes of the batches that wait in reserveMemtable
+	writeRate     atomic.Int64          // bytes that journals have recently received per second
 }
 
 // recordLevels takes the state after a flush or a compaction. Level 1 counts too, because a compaction of
@@ -44,12 +44,12 @@ type backlogMeter struct {
 // exceeds its size by the largest factor, so these two grow if a deeper one is behind.
 func (m *backlogMeter) recordLevels(level0Tables int, level1Bytes int64) {
 	level0 := int64(level0Tables)
-	level1 := level1Tables * level1Bytes / m.intendedLevel1
+	level1 := level1Bytes / max(m.intendedLevel1/level1Tables, m.memtableBytes) // bytes must not count more after they have moved
 	m.ofLevels.Store(max(level0, (level0+level1)/2))
 }
 
 func (m *backlogMeter) current() admission.Backlog {
-	temporary := backlogAtFullMemtable * m.disk.BytesDuringFlush() / m.memtableBytes
+	temporary := backlogAtFullMemtable * (m.disk.BytesDuringFlush() + m.awaitingFlush.Load()) / m.memtableBytes
 	if since := m.manualSince.Load(); since != nil {
 		temporary = max(temporary, backlogPerManualFlush*(m.disk.JournalOffset()-*since)/m.memtableBytes)
 	}
@@ -75,8 +75,8 @@ func (d *database) measureWriteRate() {
 	}
 }
 
-// Backlog returns how far compactions are behind. The store itself delays no write of a caller, who
-// must therefore pass admission control first. Backlog is cheap, and never blocks.
+// Backlog returns how far compactions are behind. No write waits for that in the store, so callers
+// must pass admission control first. Backlog is cheap, and never blocks.
 func (s *Store) Backlog() admission.Backlog { return s.db.backlog.current() }
 
 // AdmitBackground waits until background work may write so many keys, whose values have so many bytes

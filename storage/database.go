@@ -16,6 +16,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/cache"
 	"github.com/rondodb/rondo/storage/engine/directory"
@@ -65,6 +66,7 @@ type database struct {
 	failure  failureState
 
 	backlog         backlogMeter
+	large           largeBatches
 	backgroundPacer admission.Pacer
 
 	refs       *refCount      // operations in progress
@@ -86,6 +88,7 @@ func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache
 			sizeLarge:   make(chan struct{}, 2),
 		},
 		failure: failureState{reports: make(chan *BrokenError, 1)},
+		large:   largeBatches{written: pacing.NewSignal()},
 		refs:    newRefCount(),
 		closing: make(chan struct{}),
 	}
@@ -284,6 +287,10 @@ func (d *database) putSynced(dbKey, value []byte) error {
 }
 
 func (d *database) writeWithOptions(batch *leveldb.Batch, options *opt.WriteOptions) error {
+	if bytes := int64(len(batch.Dump())); bytes > admission.SmallWrite {
+		d.reserveMemtable(bytes)
+		defer d.releaseMemtable(bytes)
+	}
 	if err := d.disk.Failure(); err != nil {
 		return notApplied(err)
 	}

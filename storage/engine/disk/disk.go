@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/rondodb/rondo/internal/pacing"
 )
 
 const (
@@ -38,6 +40,7 @@ type Disk struct {
 	storage.Storage // the underlying files
 
 	Rotated    chan struct{}   // signals each new journal; signals are coalesced
+	Flushed    pacing.Signal   // notified at the end of each flush of a memtable
 	Unreadable chan *ReadError // receives a failed read; others are dropped while it is full
 
 	report          func(error)        // see New
@@ -86,6 +89,7 @@ func New(files storage.Storage, report func(error), allowCompaction func(bytes i
 	d := &Disk{
 		Storage:          files,
 		Rotated:          make(chan struct{}, 1),
+		Flushed:          pacing.NewSignal(),
 		Unreadable:       make(chan *ReadError, 1),
 		report:           report,
 		allowCompaction:  allowCompaction,
@@ -217,6 +221,7 @@ func (d *Disk) createJournal(fd storage.FileDesc) (storage.Writer, error) {
 func (d *Disk) Remove(fd storage.FileDesc) error {
 	if fd.Type == storage.TypeJournal { // its memtable has been flushed
 		d.filledDuringFlush.Store(nil)
+		d.Flushed.Notify()
 	}
 	if err := d.Failure(); err != nil {
 		return err
