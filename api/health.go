@@ -93,6 +93,6 @@ const (
 	WarningUDPBlocked       = "udp_blocked"       // gossip works only over TCP
 	WarningUnknownSetting   = "unknown_setting"   // a node ignores a RONDO_* variable
 	WarningVersionMismatch  = "version_mismatch"  // nodes run different versions
-	WarningWriteOverload    = "write_overload"    // compaction is so far behind that writes are refused
+	WarningWriteBacklog     = "write_backlog"     // compaction is so far behind that writes are refused
 	WarningWritesPaused     = "writes_paused"     // a consistent backup has paused writes
 )

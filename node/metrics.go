@@ -388,7 +388,7 @@ var storeMetrics = metrics.Table[storage.Stats]{
 var admissionMetrics = metrics.Table[quorum.AdmissionStats]{
 	metrics.Value(metrics.LevelDB.Counter("rondo_compaction_write_wait_seconds_total", "Time for which the writes of this node's clients have waited for compaction on their replicas."),
 		func(stats quorum.AdmissionStats) any { return stats.Waited }),
-	metrics.Value(metrics.LevelDB.Counter("rondo_compaction_write_refusals_total", "Writes and batches refused as not applied, because compaction on their replicas was behind."),
+	metrics.Value(metrics.LevelDB.Counter("rondo_compaction_write_rejections_total", "Writes and batches refused as not applied, because compaction on their replicas was behind."),
 		func(stats quorum.AdmissionStats) any { return stats.Refusals }),
 }
 

@@ -37,11 +37,11 @@ func (a *apiTest) pretendBacklog(backlog admission.Backlog, nodes ...string) {
 }
 
 // slowCompactions makes tables slow to write, and leaves the journal fast.
-func slowCompactions(hosts ...*simHost) {
+func slowCompactions(perWrite time.Duration, hosts ...*simHost) {
 	for _, h := range hosts {
 		h.disk.Inject(func(op memdisk.Op, fd leveldb.FileDesc) error {
 			if op == memdisk.OpWrite && fd.Type == leveldb.TypeTable {
-				time.Sleep(4 * time.Millisecond)
+				time.Sleep(perWrite)
 			}
 			return nil
 		})
@@ -77,7 +77,7 @@ func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withSmallStores(t, 3, func(t *testing.T, a *apiTest) {
 				hosts := a.s.present()
-				slowCompactions(hosts...)
+				slowCompactions(4*time.Millisecond, hosts...)
 				end := time.Now().Add(5 * time.Second)
 				var uploads atomic.Int64
 				var heavy sync.WaitGroup
@@ -105,7 +105,6 @@ func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
 				}
 				heavy.Wait()
 
-				t.Log(slowest, highest, uploads.Load())
 				assert.Less(t, slowest, 500*time.Millisecond, "the slowest small write")
 				assert.Less(t, highest, refusesAll, "the highest backlog")
 				assert.Greater(t, uploads.Load(), int64(100), "uploads")
@@ -128,7 +127,7 @@ func TestJoiningNodeReceivesNoFasterThanItCompacts(t *testing.T) {
 		}
 		a.do("start n2") // it joins automatically
 		joining := a.s.hosts[1]
-		slowCompactions(joining)
+		slowCompactions(20*time.Millisecond, joining)
 		a.do("settled n1 n2")
 
 		a.wantStored(keys, "n2")
@@ -165,7 +164,7 @@ func TestWriteThatCannotStartIsNotApplied(t *testing.T) {
 			assert.Equal(t, http.StatusNotFound, a.call("n1", http.MethodGet, "kv/"+bucket+"/k", "").Status, bucket)
 			a.ok("n1", http.MethodPut, "kv/"+bucket+"/small", "{}")
 		}
-		a.wantPage("n1", "/v1/cluster/health", api.WarningWriteOverload)
+		a.wantPage("n1", "/v1/cluster/health", api.WarningWriteBacklog)
 
 		a.pretendBacklog(0, "n2", "n3", "n4", "n5")
 		a.ok("n1", http.MethodPut, "kv/b/k", large)
@@ -176,7 +175,7 @@ func TestWriteThatCannotStartIsNotApplied(t *testing.T) {
 
 func TestSlowReplicaDelaysNoQuorumAndCatchesUp(t *testing.T) {
 	large := randomDocument(1, 20<<10)
-	withBucket(t, "{}", func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"set exchange=off", "cluster 3"}, func(t *testing.T, a *apiTest) {
 		a.pretendBacklog(refusesLarge, "n1")
 		start := time.Now()
 		keys := a.putBatch("kv/b", "batched", large)
@@ -187,9 +186,7 @@ func TestSlowReplicaDelaysNoQuorumAndCatchesUp(t *testing.T) {
 		}
 		a.ok("n2", http.MethodPut, "kv/b/small?w=all", "1")
 		assert.Less(t, time.Since(start), 100*time.Millisecond)
-		for _, key := range keys {
-			assert.Zero(t, a.storedSize("n1", key), "bytes of %s on the slow replica", key)
-		}
+		assert.Equal(t, uint64(1), a.s.hosts[0].running().store.Stats().Merges, "writes that the slow replica has stored")
 		assert.Equal(t, "503 overloaded not_applied", a.call("n2", http.MethodPut, "kv/b/k?w=all", large).summary())
 
 		a.pretendBacklog(refusesAll, "n1")
@@ -197,7 +194,7 @@ func TestSlowReplicaDelaysNoQuorumAndCatchesUp(t *testing.T) {
 		assert.Equal(t, http.StatusConflict, a.call("n2", http.MethodGet, "cluster/safe-to-stop?node=n3", "").Status)
 
 		a.pretendBacklog(0, "n1")
-		a.do("wait 60s")
+		a.do("repair n1")
 		a.wantStored(keys, "n1")
 	})
 }
@@ -223,6 +220,31 @@ func TestSmallChangesPayForTheDocumentThatTheyRewrite(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestManyBucketsDoNotEscapeTheRate(t *testing.T) {
+	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+		a.pretendBacklog(admission.StopsLarge, "n1")
+		for i := range 10 {
+			a.ok("n1", http.MethodPut, fmt.Sprint("kv/tenant", i, "/k"), randomDocument(1, 15_000))
+		}
+		assert.Greater(t, a.s.hosts[0].running().coordinator.AdmissionStats().Waited, 100*time.Millisecond)
+	})
+}
+
+// Each patch and each document is small, but the replicas would refuse the documents together.
+func TestBatchOfPatchesHasCertainOutcomes(t *testing.T) {
+	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+		var patches []string
+		for i := range 10 {
+			a.ok("n1", http.MethodPut, fmt.Sprint("kv/b/", i, "?w=all"), randomDocument(1, 5000))
+			patches = append(patches, fmt.Sprintf(`{"patch":"%d","value":{"n":{"$add":1}}}`, i))
+		}
+		a.pretendBacklog(refusesLarge, "n2", "n3")
+		body := a.ok("n1", http.MethodPost, "kv/b", "["+strings.Join(patches, ",")+"]").Body
+		assert.Contains(t, body, `"not_applied"`)
+		assert.NotContains(t, body, `"unknown"`)
+	})
 }
 
 // The history of all kinds of requests stays correct, whichever nodes delay or refuse writes.

@@ -40,11 +40,11 @@ func (in *instance) ownWarnings() []api.Warning {
 	}
 	switch {
 	case in.store.Backlog() >= admission.StopsLarge:
-		warnings = append(warnings, api.Warning{Code: api.WarningWriteOverload, Message: admission.ErrBehind.Error() + compactionAdvice + "."})
+		warnings = append(warnings, api.Warning{Code: api.WarningWriteBacklog, Message: admission.ErrBehind.Error() + compactionAdvice + "."})
 	case time.Since(in.coordinator.AdmissionStats().LastRefusalAt) < refusalWarningPeriod:
 		warnings = append(warnings, api.Warning{
-			Code:    api.WarningWriteOverload,
-			Message: "writes were refused within the last minute, because compaction on their replicas cannot keep up; the node's log names the bucket; write less, or add nodes.",
+			Code:    api.WarningWriteBacklog,
+			Message: "writes were refused within the last minute, because compaction on their replicas cannot keep up; write less, or add nodes.",
 		})
 	}
 	if in.clock.Status().NoMajority {
@@ -124,7 +124,7 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningUDPBlocked:       0,
 		api.WarningUnknownSetting:   0,
 		api.WarningVersionMismatch:  0,
-		api.WarningWriteOverload:    0,
+		api.WarningWriteBacklog:     0,
 		api.WarningWritesPaused:     0,
 	}
 	for _, warning := range in.warningsFrom([]health.Report{in.healthReport()}) {

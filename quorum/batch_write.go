@@ -71,9 +71,11 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 	var writes []batchedWrite
 	var updates []storage.Write // parallel to writes
 	size := 0
+	batchBytes := new(int)
 	for _, p := range c.planBatch(ctx, items, putSingly) {
 		w := c.newWrite(&p.writePlan)
 		w.version.Base = p.base
+		w.batchBytes = batchBytes
 		update, e := w.beginUpdate(&w.firstRound, w.createVersion)
 		if e != nil {
 			w.release()

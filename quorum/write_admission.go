@@ -114,7 +114,9 @@ func (a *writeAdmission) rateFor(t *target, bytes int) float64 {
 	// Waiting for them costs little, because the quorum has enough to compact meanwhile.
 	var highest admission.Backlog
 	for _, id := range t.replicas {
-		highest = max(highest, a.backlogOf(id))
+		if own := a.backlogOf(id); own.AllowsReplication(bytes) { // otherwise it misses the write anyway
+			highest = max(highest, own)
+		}
 	}
 	return max(backlog, min(highest, backlog+maxStragglerPenalty, admission.StopsLarge)).Rate()
 }
@@ -123,15 +125,6 @@ func (a *writeAdmission) rateFor(t *target, bytes int) float64 {
 // As its coordinator, it would have to store it.
 func (a *writeAdmission) prefersOtherOwner(t *target) bool {
 	return a.c.config.Backlog() >= admission.StopsLarge && a.quorumBacklog(t) < admission.StopsLarge
-}
-
-// checkStart refuses to create an object that the replicas may refuse, so that the outcome is certain.
-// The node that has admitted the write knew less about both the size and the backlogs.
-func (a *writeAdmission) checkStart(t *target, objectBytes int) *request.Error {
-	if !a.isActive() || a.backlogFor(t).AllowsStart(objectBytes) {
-		return nil
-	}
-	return a.refuse(t.key.Bucket)
 }
 
 func (a *writeAdmission) refuse(bucket string) *request.Error {
@@ -198,11 +191,14 @@ func (t *Ticket) add(key ring.Key, options WriteOptions, valueBytes int) {
 		d = &demand{flow: admission.Flow{User: t.user, Bucket: key.Bucket}}
 		t.byBucket[key.Bucket] = d
 	}
-	d.bytes += admission.KeyOverhead + valueBytes
+	d.bytes += admission.KeyOverhead + len(key.Name) + valueBytes
 	d.flow.Class = admission.SizeClass(d.bytes)
 	if backlog > d.backlog {
 		d.slowest = replicas
 		d.backlog = backlog
+	}
+	if d.backlog >= admission.MergesBuckets && d.flow.Class > 0 {
+		d.flow.Bucket = ""
 	}
 }
 

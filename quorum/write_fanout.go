@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -321,7 +322,11 @@ func (w *write) awaitReplies(ctx context.Context, f *fanOut) *request.Error {
 // diskStalledError returns the error of a write whose local update did not finish in time. It names
 // this node, because the client may have sent the write to another one.
 func (w *write) diskStalledError(outcome api.Outcome, cause error, consequence string) *request.Error {
-	failed := []api.ReplicaReceipt{w.target.failureReceipt(w.c.self, errDiskStalled)}
+	reason := errDiskStalled
+	if w.c.config.Backlog() >= admission.Paced && w.c.store.Healthy() == nil {
+		reason = admission.ErrBehind // a large value may have to wait for a flush
+	}
+	failed := []api.ReplicaReceipt{w.target.failureReceipt(w.c.self, reason)}
 	e := w.timeoutError(outcome, cause, describeFailures(failed)+": "+consequence)
 	e.Replicas = failed
 	return e

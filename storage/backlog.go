@@ -16,11 +16,16 @@ const (
 	// level1Tables is how many tables of level 0 a level 1 of its intended size counts as.
 	level1Tables = 8
 
+	// largeValueUnit is how many bytes of its largest value make a table of level 0 count once more. Each
+	// scan and compaction holds a value of every such table in memory.
+	largeValueUnit = 8 << 20
+
 	// urgentBacklog is the backlog from which compactions run at full speed, well before writes wait for them.
 	urgentBacklog = admission.Paced / 2
 
-	// backlogAtFullMemtable is the backlog when a memtable has filled before the previous one is flushed.
-	backlogAtFullMemtable = int64(admission.StopsLarge - 1)
+	// maxPacingBacklog is the most that flushes, manual compactions and large values cause. That slows heavy
+	// writers down, and affects nobody else. A flush reaches it when the next memtable is full.
+	maxPacingBacklog = int64(admission.MergesBuckets - 1)
 
 	// backlogPerManualFlush is the backlog for each memtable that fills during a manual compaction.
 	backlogPerManualFlush = 8
@@ -32,6 +37,9 @@ type backlogMeter struct {
 	disk           *disk.Disk
 	memtableBytes  int64
 	intendedLevel1 int64 // in bytes
+
+	largestBatch  atomic.Int64 // bytes, since the last flush
+	level0Largest []int64      // largestBatch for each table of level 0, oldest first; used only by recordLevels
 
 	ofLevels      atomic.Int64          // the backlog, apart from flushes and manual compactions
 	manualSince   atomic.Pointer[int64] // Disk.JournalOffset when a manual compaction began; nil if there is none
@@ -45,16 +53,24 @@ type backlogMeter struct {
 func (m *backlogMeter) recordLevels(level0Tables int, level1Bytes int64) {
 	level0 := int64(level0Tables)
 	level1 := level1Bytes / max(m.intendedLevel1/level1Tables, m.memtableBytes) // bytes must not count more after they have moved
-	m.ofLevels.Store(max(level0, (level0+level1)/2))
+
+	for len(m.level0Largest) < level0Tables {
+		m.level0Largest = append(m.level0Largest, m.largestBatch.Swap(0))
+	}
+	m.level0Largest = m.level0Largest[len(m.level0Largest)-level0Tables:]
+	weighted := level0
+	for _, bytes := range m.level0Largest {
+		weighted += min(bytes/largeValueUnit, 2) // so that the tables of an idle store stay below admission.Paced
+	}
+	m.ofLevels.Store(max(level0, (level0+level1)/2, min(weighted, maxPacingBacklog)))
 }
 
 func (m *backlogMeter) current() admission.Backlog {
-	temporary := backlogAtFullMemtable * (m.disk.BytesDuringFlush() + m.awaitingFlush.Load()) / m.memtableBytes
+	temporary := maxPacingBacklog * (m.disk.BytesDuringFlush() + m.awaitingFlush.Load()) / m.memtableBytes
 	if since := m.manualSince.Load(); since != nil {
 		temporary = max(temporary, backlogPerManualFlush*(m.disk.JournalOffset()-*since)/m.memtableBytes)
 	}
-	// Flushes and manual compactions may slow heavy writers down, but are no reason to stop any write.
-	return max(admission.Backlog(m.ofLevels.Load()), min(admission.Backlog(temporary), admission.StopsLarge-1))
+	return admission.Backlog(max(m.ofLevels.Load(), min(temporary, maxPacingBacklog)))
 }
 
 func (m *backlogMeter) isUrgent() bool { return m.current() >= urgentBacklog }

@@ -37,7 +37,7 @@ func TestBacklogCountsBothUpperLevels(t *testing.T) {
 	})
 }
 
-func TestSlowFlushPacesWritersBeforeItBlocksThem(t *testing.T) {
+func TestSlowFlushBlocksOnlyLargeWrites(t *testing.T) {
 	withIdleStore(t, func(t *testing.T, s *Store, live *memdisk.Disk) {
 		resume := make(chan struct{})
 		live.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
@@ -49,7 +49,17 @@ func TestSlowFlushPacesWritersBeforeItBlocksThem(t *testing.T) {
 		for i := range 2 {
 			mustPut(t, s, testKey(i), strings.Repeat("v", 12<<10))
 		}
+		synctest.Wait()
 		assert.GreaterOrEqual(t, s.Backlog(), admission.Paced, "during the flush")
+
+		go func() {
+			_, err := put(s, testKey(2), strings.Repeat("v", 20<<10))
+			assert.NoError(t, err)
+		}()
+		synctest.Wait()
+		start := time.Now()
+		mustPut(t, s, testKey(3), "small")
+		assert.Zero(t, time.Since(start), "duration of a small write")
 
 		close(resume)
 		synctest.Wait()
@@ -63,7 +73,7 @@ func TestEndlessManualCompactionStopsNoWrite(t *testing.T) {
 		for i := range 10 {
 			mustPut(t, s, testKey(i), strings.Repeat("v", 12<<10))
 		}
-		assert.Equal(t, admission.StopsLarge-1, s.Backlog())
+		assert.EqualValues(t, maxPacingBacklog, s.Backlog())
 	})
 }
 
@@ -88,5 +98,18 @@ func TestBackgroundWorkStopsWithAllOtherWrites(t *testing.T) {
 
 		// Close must not wait for such a task.
 		s.db.runInBackground("build an index", func() error { return s.db.admitIndexEntries(1) })
+	})
+}
+
+func TestTablesWithLargeValuesCountMore(t *testing.T) {
+	withIdleStore(t, func(t *testing.T, s *Store, _ *memdisk.Disk) {
+		for i, bytes := range []int64{16 << 20, 8 << 20, 1 << 20} {
+			s.db.reserveMemtable(bytes)
+			s.db.releaseMemtable(bytes)
+			s.db.backlog.recordLevels(i+1, 0)
+		}
+		assert.EqualValues(t, 3+2+1, s.Backlog())
+		s.db.backlog.recordLevels(1, 0)
+		assert.EqualValues(t, 1, s.Backlog(), "after the older tables were compacted")
 	})
 }

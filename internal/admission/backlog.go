@@ -29,6 +29,10 @@ const (
 	// more frequent, so that they rewrite more bytes.
 	Paced Backlog = 20
 
+	// MergesBuckets is the backlog from which a user's buckets share their flows, except for the smallest
+	// writes. Otherwise a writer with thousands of buckets would stay below the rate in each.
+	MergesBuckets Backlog = 41
+
 	// StopsLarge is the backlog from which only small writes start, and StopsAll that from which none do.
 	StopsLarge Backlog = 46
 	StopsAll   Backlog = 58

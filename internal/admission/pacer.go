@@ -21,6 +21,10 @@ const (
 	// maxWaiters limits the waiting writes of one flow, so that it leaves most of a node's requests to others.
 	maxWaiters = 256
 
+	// maxTotalWaiters is the number of waiting writes from which each flow may have only guaranteedWaiters.
+	maxTotalWaiters   = 2 * maxWaiters
+	guaranteedWaiters = 8
+
 	// idleLifetime is how long an unused flow is remembered at least.
 	idleLifetime = 30 * time.Second
 )
@@ -43,9 +47,10 @@ func SizeClass(bytes int) int { return (bits.Len(uint(bytes>>11)) + 2) / 3 }
 //
 // The zero value is ready to use. It is safe for concurrent use.
 type Pacer struct {
-	mu      sync.Mutex // guards flows, sweptAt and the states in flows
+	mu      sync.Mutex // guards the fields of this block, and the states in flows
 	flows   map[Flow]*flowState
 	sweptAt time.Time
+	waiters int // of all flows
 
 	waited atomic.Int64 // see Waited
 }
@@ -102,10 +107,11 @@ func (p *Pacer) join(flow Flow) *flowState {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.stateOf(flow)
-	if state.waiters == maxWaiters {
+	if state.waiters == maxWaiters || state.waiters >= guaranteedWaiters && p.waiters >= maxTotalWaiters {
 		return nil
 	}
 	state.waiters++
+	p.waiters++
 	return state
 }
 
@@ -114,6 +120,7 @@ func (p *Pacer) leave(state *flowState, joinedAt time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state.waiters--
+	p.waiters--
 }
 
 // stateOf finds or creates the state of a flow. The caller holds mu.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -209,11 +210,12 @@ func (d *Disk) createJournal(fd storage.FileDesc) (storage.Writer, error) {
 	d.mu.Lock()
 	d.openJournals = append(d.openJournals, created)
 	d.journalSizes[fd.Num] = 0
-	if d.serving.Load() {
-		d.filledDuringFlush.Store(created)
-	}
 	d.mu.Unlock()
 	d.newestJournal.Store(fd.Num)
+
+	// goleveldb has just woken its flushing goroutine, and next signals it without waiting. If that goroutine
+	// has not run by then, the flush starts only when the new memtable is full.
+	runtime.Gosched()
 	return created, nil
 }
 
@@ -250,9 +252,16 @@ func (d *Disk) SetMeta(fd storage.FileDesc) error {
 	return nil
 }
 
-// Log forwards goleveldb's log messages. It records those about dropped records, and reports those
-// about corruption.
+// Log forwards goleveldb's log messages. It records those about dropped records and the start of a
+// flush, and reports those about corruption.
 func (d *Disk) Log(message string) {
+	if strings.HasPrefix(message, "memdb@flush N") { // a new journal is no proof; see createJournal
+		d.mu.Lock()
+		if n := len(d.openJournals); n > 0 {
+			d.filledDuringFlush.Store(d.openJournals[n-1])
+		}
+		d.mu.Unlock()
+	}
 	if strings.HasPrefix(message, "journal@drop") || strings.Contains(message, "(skipped)") {
 		d.mu.Lock()
 		if len(d.dropMessages) < maxDropMessages {
@@ -325,8 +334,8 @@ func (d *Disk) isFlushingMemtable() bool {
 	return len(d.journalSizes) > 1
 }
 
-// BytesDuringFlush returns how many bytes were written since the current flush of a memtable began, or 0
-// if there is none. It takes no lock.
+// BytesDuringFlush returns the size of the newest journal while the previous memtable is being flushed,
+// and otherwise 0. It takes no lock.
 func (d *Disk) BytesDuringFlush() int64 {
 	if newest := d.filledDuringFlush.Load(); newest != nil {
 		return newest.written.Load()

@@ -18,27 +18,32 @@ import (
 //
 // A node normally needs at most 400 MiB. With millions of keys or many partitions, its baseline
 // heap can be larger, and must then be allowed to double, or the garbage collector would run
-// constantly. Near the memory limit of the machine or container, even that is better than being
-// killed. The object cache is outside the Go heap, and a fifth of the remaining memory is reserved
-// for other off-heap uses.
-func heapLimit(baseline, cacheSize, memoryLimit int64) int64 {
+// constantly. For the same reason, the limit stays above the recent peak of the live heap, which
+// compactions of large values raise for seconds. Near the memory limit of the machine or container,
+// even constant collection is better than being killed. The object cache is outside the Go heap, and a
+// fifth of the remaining memory is reserved for other off-heap uses.
+func heapLimit(baseline, recentPeak, cacheSize, memoryLimit int64) int64 {
 	const typicalLimit = 400 << 20
 	available := max(memoryLimit-cacheSize, memoryLimit/2)
-	return min(max(typicalLimit, 2*baseline), available/5*4)
+	return min(max(typicalLimit, 2*baseline, recentPeak*3/2), available/5*4)
 }
 
 // samplesPerMinute is the number of heap samples in a minute.
-const samplesPerMinute = 12
+const samplesPerMinute = 120
 
 // baselineHeap estimates the long-lived part of the heap as the smallest live heap of the last
 // minute. In the first minute it uses only the latest samples, because the heap is still growing
 // after startup. samples is ordered oldest first and is not empty.
 func baselineHeap(samples []int64) int64 {
-	window := samplesPerMinute
 	if len(samples) < samplesPerMinute {
-		window = 3
+		return slices.Min(recentSamples(samples))
 	}
-	return slices.Min(samples[max(0, len(samples)-window):])
+	return slices.Min(samples[len(samples)-samplesPerMinute:])
+}
+
+// recentSamples returns the samples of the last 15 seconds.
+func recentSamples(samples []int64) []int64 {
+	return samples[max(0, len(samples)-samplesPerMinute/4):]
 }
 
 // diskProcs is how many goroutines of a node may block on the disk at the same time: a flush, a
@@ -91,7 +96,7 @@ func runMemoryLimitLoop(ctx context.Context, cacheSize int64) {
 		metrics.Read(liveHeap)
 		samples = samples[max(0, len(samples)-samplesPerMinute):]
 		samples = append(samples, int64(liveHeap[0].Value.Uint64()))
-		debug.SetMemoryLimit(heapLimit(baselineHeap(samples), cacheSize, sysmem.Limit()))
+		debug.SetMemoryLimit(heapLimit(baselineHeap(samples), slices.Max(recentSamples(samples)), cacheSize, sysmem.Limit()))
 
 		select {
 		case <-ctx.Done():

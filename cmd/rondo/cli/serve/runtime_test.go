@@ -2,6 +2,7 @@ package serve
 
 import (
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -22,13 +23,15 @@ func TestHeapLimit(t *testing.T) {
 		{50 * mib, 1000 * mib, 1000 * mib, 400 * mib},
 		{2000 * mib, 500 * mib, 3000 * mib, 2000 * mib},
 	} {
-		assert.Equal(t, c.want, heapLimit(c.lasting, c.cache, c.container), "%+v", c)
+		assert.Equal(t, c.want, heapLimit(c.lasting, c.lasting, c.cache, c.container), "%+v", c)
 	}
+	assert.EqualValues(t, 900*mib, heapLimit(50*mib, 600*mib, 0, math.MaxInt64), "during a peak")
+	assert.EqualValues(t, 800*mib, heapLimit(50*mib, 600*mib, 0, 1000*mib), "during a peak in a container")
 }
 
 // Memory allocated during startup counts as baseline; spikes of less than a minute do not.
 func TestBaselineHeap(t *testing.T) {
-	alive := []int64{1, 600, 900, 800}
+	alive := append([]int64{1}, slices.Repeat([]int64{600, 900, 800}, samplesPerMinute/12)...)
 	assert.Equal(t, int64(600), baselineHeap(alive), "in the first minute")
 	for range samplesPerMinute {
 		alive = append(alive, 700, 900)
