@@ -165,5 +165,5 @@ func (c *Config) setDefaults() {
 	c.MaxValue = cmp.Or(c.MaxValue, DefaultMaxValue)
 	c.MaxRequests = cmp.Or(c.MaxRequests, defaultMaxRequests)
 	c.MaxConnections = cmp.Or(c.MaxConnections, defaultMaxConnections)
-	c.Memory = cmp.Or(c.Memory, budget.New("request_memory", defaultMemory))
+	c.Memory = cmp.Or(c.Memory, budget.NewWithHeadroom("request_memory", defaultMemory))
 }

@@ -147,7 +147,7 @@ func (x *serverCall) authenticateSigned(limit int64) error {
 	x.Memory = x.server.config.Memory.NewShare()
 	x.useSession(session)
 	if !x.Memory.TryGrow(bodyBytes) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	return nil
 }

@@ -345,7 +345,7 @@ func (c congestedCluster) Batch(ctx context.Context, reads []quorum.Read, writes
 	time.Sleep(10 * time.Second)
 	stored := min(len(writes), 50)
 	for i := stored; i < len(writes); i++ {
-		writes[i].Err = request.OverloadedError(request.TooManyBytes)
+		writes[i].Err = request.MemoryError()
 	}
 	return c.replica.Batch(context.WithoutCancel(ctx), reads, writes[:stored], memory)
 }

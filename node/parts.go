@@ -88,7 +88,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 		return fmt.Errorf("load bucket settings: %w", err)
 	}
 
-	memory := budget.New("request_memory", requestMemory)
+	memory := budget.NewWithHeadroom("request_memory", requestMemory)
 	if err := in.buildCoordinator(nodeMetrics, memory); err != nil {
 		return fmt.Errorf("set up coordinator: %w", err)
 	}

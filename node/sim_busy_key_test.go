@@ -391,6 +391,29 @@ func TestBusyKeyWithAFullLeaderIsRarelyTried(t *testing.T) {
 	})
 }
 
+func TestRefusedLockDoesNotDelayOtherKeys(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		r.coordinator.set(func(m txnMessage) *request.Error {
+			if m.kind != "lock" {
+				return m.deliver()
+			}
+			if m.key.Name == "shared" {
+				return request.ContentionError(m.key)
+			}
+			return quorum.QueueFullError(m.key, "its queue is full")
+		})
+		for i := range 4 {
+			_, err := r.transact(r.increment("shared", fmt.Sprint(i)), time.Second)
+			require.ErrorContains(t, err, "its queue is full")
+		}
+
+		r.coordinator.set(func(m txnMessage) *request.Error { return m.deliver() })
+		began := time.Now()
+		r.mustTransact(r.increment("shared"))
+		assert.Less(t, time.Since(began), 100*time.Millisecond)
+	})
+}
+
 func TestShortTimeoutSurvivesASilentLeader(t *testing.T) {
 	withDistantNodes(t, func(t *testing.T, a *apiTest) {
 		owners := a.owners("b", "0")

@@ -26,10 +26,10 @@ func (a *apiTest) refusedEngine(status int, body string) bulk.Engine {
 	})}
 }
 
-func (a *apiTest) importWith(engine bulk.Engine, lines string) {
-	job, err := engine.NewImport(strings.NewReader(lines), bulk.ImportOptions{Bucket: "imported", Parallel: 1, RetryFor: time.Second})
+func (a *apiTest) importWith(engine bulk.Engine, retryFor time.Duration, lines string) error {
+	job, err := engine.NewImport(strings.NewReader(lines), bulk.ImportOptions{Bucket: "imported", Parallel: 1, RetryFor: retryFor})
 	require.NoError(a.t, err)
-	assert.NoError(a.t, job.Run(a.t.Context()), "import")
+	return job.Run(a.t.Context())
 }
 
 const overloadedProblem = `{"status":503,"code":"overloaded","outcome":"not_applied"}`
@@ -47,11 +47,20 @@ func TestTransfersWaitOutBackpressure(t *testing.T) {
 			withBackups(t, "cluster 1", func(t *testing.T, b *backupTest) {
 				b.put("source/k", "1")
 				saved, _ := b.backUp()
-				engine := func() bulk.Engine { return b.refusedEngine(refusal.status, refusal.body) }
+				warnings := 0
+				engine := func() bulk.Engine {
+					e := b.refusedEngine(refusal.status, refusal.body)
+					e.Warn = func(string) { warnings++ }
+					warnings = 0
+					return e
+				}
 
-				b.importWith(engine(), `{"key":"k","value":1}`)
+				const line = `{"key":"k","value":1}`
+				assert.ErrorAs(t, b.importWith(engine(), time.Minute, line), new(bulk.RetryTimeoutError))
+				assert.NoError(t, b.importWith(engine(), time.Hour, line), "import")
 				_, err := engine().NewCopy(bulk.CopyOptions{Source: "source", Target: "copied"}).Run(t.Context())
 				assert.NoError(t, err, "copy")
+				assert.InDelta(t, 10, warnings, 1, "warnings of the copy")
 				var options bulk.RestoreOptions
 				options.Bucket = "source"
 				options.As = "restored"
@@ -59,6 +68,7 @@ func TestTransfersWaitOutBackpressure(t *testing.T) {
 				require.NoError(t, err)
 				_, err = restore.Run(t.Context())
 				assert.NoError(t, err, "restore")
+				assert.InDelta(t, 10, warnings, 1, "warnings of the restore")
 
 				for _, bucket := range []string{"imported", "copied", "restored"} {
 					assert.Len(t, b.ok("n1", http.MethodGet, "kv/"+bucket+"/k", "").Values, 1, bucket)
@@ -74,7 +84,8 @@ func TestWaitingImportDoesNotEvictItself(t *testing.T) {
 		engine.Memory = budget.NewPool("import_memory", 1)
 		engine.Evict = func() { t.Error("the import was evicted") }
 		padding := strings.Repeat(" ", 2<<20)
-		a.importWith(engine, fmt.Sprintf(`{"key":"a",%s"value":1}`+"\n"+`{"key":"b",%[1]s"value":1}`, padding))
+		err := a.importWith(engine, time.Hour, fmt.Sprintf(`{"key":"a",%s"value":1}`+"\n"+`{"key":"b",%[1]s"value":1}`, padding))
+		require.NoError(t, err)
 		a.wantValue("n1", "kv/imported/b", "1")
 	})
 }

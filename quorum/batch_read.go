@@ -107,7 +107,7 @@ func (l *responseLimit) add(object vclock.Object) *request.Error {
 		return responseFullError()
 	}
 	if !l.memory.TryGrow(l.baseline + l.bytes + size) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	l.bytes += size
 	return nil

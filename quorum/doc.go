@@ -57,7 +57,7 @@
 //
 // # Other files
 //
-//	config.go, coordinator.go   construction, dependencies, admission control
+//	config.go, coordinator.go   construction, dependencies, concurrency limits
 //	options.go                  options and results of reads and writes
 //	protocol.go                 selects the write protocol for the bucket type
 //	target.go, levels.go        the replicas of a key, and the quorum that a level requires

@@ -16,8 +16,8 @@ import (
 // each starts at a random time, proceeds in random order, and skips what is already deleted in its own store.
 // No owner depends on another one.
 
-// backlogPerExpiry is how many queued registers add one concurrent delete, so that expiry keeps up with writes.
-const backlogPerExpiry = 256
+// queuedPerExpiry is how many queued registers add one concurrent delete, so that expiry keeps up with writes.
+const queuedPerExpiry = 256
 
 // expiredKeys is the set of registers that await RunExpiry. It is safe for concurrent use.
 type expiredKeys struct {
@@ -36,13 +36,13 @@ func (c *Coordinator) Expire(key ring.Key) {
 }
 
 // takeBatch removes some keys, in the random order of the map, and reports how many remain.
-func (e *expiredKeys) takeBatch() (batch []ring.Key, backlog int) {
+func (e *expiredKeys) takeBatch() (batch []ring.Key, queued int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for key := range e.keys {
 		batch = append(batch, key)
 		delete(e.keys, key)
-		if len(batch) > len(e.keys)/backlogPerExpiry {
+		if len(batch) > len(e.keys)/queuedPerExpiry {
 			break
 		}
 	}
@@ -54,15 +54,15 @@ func (e *expiredKeys) takeBatch() (batch []ring.Key, backlog int) {
 func (c *Coordinator) RunExpiry(ctx context.Context, throttle pacing.Throttle) {
 	for err := ctx.Err(); err == nil; {
 		start := time.Now()
-		batch, backlog := c.expired.takeBatch()
+		batch, queued := c.expired.takeBatch()
 		var deletes sync.WaitGroup
 		for _, key := range batch {
 			deletes.Go(func() { c.expire(ctx, key) })
 		}
 		deletes.Wait()
-		if backlog == 0 {
+		if queued == 0 {
 			err = pacing.Sleep(ctx, rand.N(2*time.Second))
-		} else if backlog < maxQueuedReproposals/2 {
+		} else if queued < maxQueuedReproposals/2 {
 			err = throttle.Pause(ctx, pacing.Maintenance, time.Since(start))
 		}
 	}

@@ -13,15 +13,15 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// expiryRate returns how many registers per second a node deletes from a backlog, on a slow disk.
-func expiryRate(t *testing.T, backlog int, pressure float64) (rate float64) {
+// expiryRate returns how many registers per second a node deletes from its queue, on a slow disk.
+func expiryRate(t *testing.T, queued int, pressure float64) (rate float64) {
 	synctest.Test(t, func(t *testing.T) {
 		c, first := newLinear(t, 1)
 		defer c.close()
 		owner := c.owners(first)[0]
 		value := text("token")
 		value.TTL = time.Second
-		for i := range backlog {
+		for i := range queued {
 			key := ring.NewKey(first.Bucket, fmt.Sprint(i))
 			mustWrite(t, owner, key, value, WriteOptions{})
 			owner.coordinator.Expire(key)
@@ -35,8 +35,8 @@ func expiryRate(t *testing.T, backlog int, pressure float64) (rate float64) {
 		ctx, cancel := context.WithTimeout(t.Context(), window)
 		defer cancel()
 		owner.coordinator.RunExpiry(ctx, pacing.Throttle{Pressure: func() float64 { return pressure }})
-		deleted := backlog
-		for i := range backlog {
+		deleted := queued
+		for i := range queued {
 			deleted -= owner.store.object(ring.NewKey(first.Bucket, fmt.Sprint(i))).CountValues()
 		}
 		rate = float64(deleted) / window.Seconds()
@@ -49,5 +49,5 @@ func TestExpiryYieldsToClientsButKeepsUp(t *testing.T) {
 	throttled := expiryRate(t, 100, 100)
 	assert.Positive(t, throttled, "while requests are slow")
 	assert.Less(t, throttled, unthrottled/3, "while requests are slow")
-	assert.Greater(t, expiryRate(t, 28_000, 100), 50*unthrottled, "with a large backlog")
+	assert.Greater(t, expiryRate(t, 28_000, 100), 50*unthrottled, "with a long queue")
 }

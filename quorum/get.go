@@ -47,7 +47,7 @@ func (c *Coordinator) reportSiblings(object vclock.Object) {
 	}
 }
 
-// get is Get without admission control. It returns the object as stored, including expired
+// get is Get without the concurrency limit. It returns the object as stored, including expired
 // versions.
 func (c *Coordinator) get(ctx context.Context, key ring.Key, options ReadOptions) (result ReadResult, e *request.Error) {
 	c.hedges.CreditRead()

@@ -79,7 +79,7 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 		}
 	}
 	if !s.options.Memory.TryGrow(int64(size)) {
-		return scanResult{}, request.OverloadedError(request.TooManyBytes)
+		return scanResult{}, request.MemoryError()
 	}
 	s.recordMissing(plan, scans, settings.N)
 

@@ -334,7 +334,7 @@ func (c *Coordinator) HandleList(ctx context.Context, _ ring.NodeID, ringVersion
 	return message.Encode(&response, sizeHint), nil
 }
 
-// scanLocal runs a scan on the local replica, subject to admission control. It may block on the disk.
+// scanLocal runs a scan on the local replica, subject to the concurrency limit. It may block on the disk.
 func (c *Coordinator) scanLocal(ctx context.Context, ringVersion uint64, req *replica.ScanRequest) (replica.ScanResponse, error) {
 	kind := &c.listingScans
 	if req.Page != nil {

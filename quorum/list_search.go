@@ -231,7 +231,7 @@ func (s *searchSource) recordIfMatch(read *Read) *request.Error {
 	s.matches[read.Key.Name] = searchMatch{key: read.Key.Name, entry: entry, object: read.Result.Object}
 	s.page.Size += vclock.EncodedSize(read.Result.Object)
 	if !s.options.Memory.TryGrow(int64(s.page.Size)) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	return nil
 }

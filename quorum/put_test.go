@@ -502,7 +502,7 @@ func TestOverload(t *testing.T) {
 	})
 }
 
-// Admission control counts the bytes that a request needs on this node, including siblings. A write
+// The memory budget counts the bytes that a request needs on this node, including siblings. A write
 // that exceeds the budget writes nothing, and a read that exceeds it retains nothing.
 func TestNoMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -161,7 +161,7 @@ func (a *readAttempt) awaitQuorum(ctx context.Context) *request.Error {
 	err := a.collectReplies(ctx, check, send, a.recordReply)
 	switch {
 	case a.outOfMemory:
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	case errors.Is(err, errNoQuorum):
 		return a.quorumError(nil)
 	case err != nil:

@@ -24,8 +24,8 @@ const maxTurnDuration = time.Second
 // BeginTurn reads a linearizable key through its leader, and begins a turn. The caller ends the turn
 // with a write that has WriteOptions.Turn or, if it has nothing to write, with EndTurn.
 //
-// It counts as a read for admission control and metrics. Errors are of type *request.Error, and the
-// turn is then zero.
+// It counts as a read for the concurrency limit and metrics, but waits for admission as a write. Errors
+// are of type *request.Error, and the turn is then zero.
 func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, Turn, error) {
 	turn := Turn(rand.Uint64() | 1) // never zero
 	var result ReadResult
@@ -42,7 +42,7 @@ func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, 
 
 // EndTurn ends a turn without changing the key, so that other writes need not wait until it expires.
 //
-// It counts as a write for admission control and metrics. Errors are of type *request.Error.
+// It counts as a write for the concurrency limit and metrics. Errors are of type *request.Error.
 func (c *Coordinator) EndTurn(ctx context.Context, key ring.Key, turn Turn) error {
 	return c.serveClientOperation(ctx, &c.writes, func(ctx context.Context) *request.Error {
 		_, e := c.putBarrier(ctx, key, WriteOptions{Turn: turn})

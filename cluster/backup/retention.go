@@ -84,6 +84,8 @@ func (b *Backup) completeness() int {
 		return 0
 	case b.MaySplitTransactions:
 		return 1
+	case len(b.Dropped) > 0:
+		return 2
 	}
-	return 2
+	return 3
 }

@@ -74,6 +74,15 @@ func TestRetentionPrefersConsistentBackups(t *testing.T) {
 	assert.False(t, kept[backups[1]])
 }
 
+func TestRetentionPrefersBackupsWithAllBuckets(t *testing.T) {
+	dropped := []string{"a", "b"}
+	backups := []*Backup{{}, {Dropped: dropped[:1]}, {Dropped: dropped}, {Dropped: dropped}}
+	var keep Retention
+	require.NoError(t, keep.Set("1d"))
+	assert.True(t, keep.selectKept(backups)[backups[0]])
+	assert.False(t, keep.selectKept(backups[1:])[backups[1]], "if all lack a bucket, the newest is kept")
+}
+
 // latePublisher calls stall before it stores a manifest, and published afterward.
 type latePublisher struct {
 	store.Store

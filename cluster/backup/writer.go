@@ -246,9 +246,9 @@ func (w *Writer) BeginBucket(name string, settings api.Bucket) {
 	w.backup.Buckets[name] = settings
 }
 
-// DropBucket leaves out the last bucket. keys and bytes are the values of Keys and Bytes from before it. Its
+// OmitLastBucket leaves out the last bucket. keys and bytes are the values of Keys and Bytes from before it. Its
 // lines stay in their ranges, so the backup must use neither Inherit nor SetDigests.
-func (w *Writer) DropBucket(name string, keys, bytes int64) {
+func (w *Writer) OmitLastBucket(name string, keys, bytes int64) {
 	delete(w.backup.Buckets, name)
 	w.backup.Dropped = append(w.backup.Dropped, name)
 	w.Keys.Store(keys)

@@ -199,7 +199,7 @@ func (b *Backup) writeBuckets(ctx context.Context, plan *readPlan, names []strin
 			return b.startOver(bucketsChangedReason)
 		}
 		b.engine.warnf("bucket %s is left out: %v", name, errRecreated)
-		b.writer.DropBucket(name, keys, bytes)
+		b.writer.OmitLastBucket(name, keys, bytes)
 		plan.before = nil // the next backup must not inherit its lines
 	}
 	return nil

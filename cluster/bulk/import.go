@@ -52,7 +52,7 @@ type ImportOptions struct {
 
 	Write    client.Options // consistency levels
 	Parallel int            // maximum number of concurrent requests; at least 1
-	RetryFor time.Duration  // how long to retry a batch that makes no progress, except under backpressure
+	RetryFor time.Duration  // how long to retry a batch that makes no progress
 
 	// Resume is the checkpoint of an earlier run, at whose offset the input is positioned.
 	Resume Checkpoint

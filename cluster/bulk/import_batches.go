@@ -114,9 +114,7 @@ func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) e
 			deadline = time.Now().Add(im.options.RetryFor)
 		}
 		delay := nodeRetry.Delay(attempt-lastProgress, err)
-		if isBackpressure(err) {
-			deadline = time.Now().Add(delay + im.options.RetryFor)
-		} else if time.Now().Add(delay).After(deadline) {
+		if time.Now().Add(delay).After(deadline) {
 			return RetryTimeoutError{line: records[0].line, retryFor: im.options.RetryFor, lastErr: err}
 		}
 		_ = pacing.Sleep(ctx, delay) // the loop condition checks ctx

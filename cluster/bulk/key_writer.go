@@ -29,6 +29,7 @@ type keyWriter struct {
 	stats    *writeStats
 	terms    Terms
 	now      func() time.Time
+	warnf    func(format string, args ...any)
 
 	overwrite      bool // replace keys that have different values
 	dryRun         bool // count the keys that would be written, but write nothing
@@ -51,6 +52,7 @@ func (e Engine) newKeyWriter(bucket string, settings api.Bucket, stats *writeSta
 		stats:    stats,
 		terms:    e.Terms,
 		now:      e.now,
+		warnf:    e.warnf,
 	}
 }
 
@@ -90,7 +92,7 @@ func (w *keyWriter) writeMissing(ctx context.Context, objects []api.Object) erro
 			return nil
 		}
 		err := retry(ctx, maxAttempts, func() error {
-			return waitOutBackpressure(ctx, func() error { return w.syncPendingKeys(ctx, pending) })
+			return w.waitOutBackpressure(ctx, func() error { return w.syncPendingKeys(ctx, pending) })
 		})
 		if err == nil {
 			continue

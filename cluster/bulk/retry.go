@@ -39,12 +39,17 @@ func retry(ctx context.Context, attempts int, request func() error) error {
 	return retrier{attempts: attempts}.do(ctx, request)
 }
 
-// waitOutBackpressure repeats a write for as long as the cluster asks it to wait.
-func waitOutBackpressure(ctx context.Context, write func() error) error {
+// waitOutBackpressure repeats a write for as long as the cluster asks it to wait. All writers of an
+// operation together warn about once a minute.
+func (w *keyWriter) waitOutBackpressure(ctx context.Context, write func() error) error {
+	began := time.Now()
 	for {
 		err := write()
 		if !isBackpressure(err) {
 			return err
+		}
+		if waited := time.Since(began); waited >= time.Minute && w.stats.claimWarning() {
+			w.warnf("writes to bucket %s have been refused for %v: %v; retrying", w.bucket, waited.Round(time.Second), err)
 		}
 		// The results of a batch have no Retry-After.
 		if pacing.Sleep(ctx, max(retryAfter(err), time.Second)) != nil {

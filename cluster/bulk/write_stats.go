@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/rondodb/rondo/internal/humanize"
 )
@@ -41,6 +42,15 @@ type writeStats struct {
 	mu       sync.Mutex // guards the following fields
 	failed   int64      // keys that could not be written
 	failures []error    // the errors of the first MaxListedFailures of them
+
+	warnedAt atomic.Pointer[time.Time] // the last warning about backpressure; nil = none
+}
+
+// claimWarning returns true at most once a minute.
+func (s *writeStats) claimWarning() bool {
+	last := s.warnedAt.Load()
+	isDue := last == nil || time.Since(*last) >= time.Minute
+	return isDue && s.warnedAt.CompareAndSwap(last, new(time.Now()))
 }
 
 // addFailure counts a key that could not be written.

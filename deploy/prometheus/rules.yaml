@@ -197,7 +197,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} is overloaded, and rejects {{ $value | humanize }} requests per second.
           description: >-
-            Check rondo_limit_rejections_total and rondo_http_body_bytes to see which limit is reached.
+            Check rondo_limit_rejections_total, rondo_compaction_write_rejections_total and
+            rondo_http_body_bytes to see which limit is reached.
             Reduce the clients' concurrency, or add nodes.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondooverloaded
 

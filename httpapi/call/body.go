@@ -63,7 +63,7 @@ func (c *Call) ReadEncodedBody(limit int64) error {
 			if c.Request.Header["Expect"] == nil {
 				c.discardBody(c.Request.Body)
 			}
-			return request.OverloadedError(request.TooManyBytes)
+			return request.MemoryError()
 		}
 		c.Memory.Release()
 	}
@@ -87,7 +87,7 @@ func (c *Call) ReadEncodedBody(limit int64) error {
 // chargeBodyCopies charges the memory for writing c.Body.
 func (c *Call) chargeBodyCopies() error {
 	if len(c.Body) > unchargedBody && !c.Memory.TryGrow(BodyCopies*int64(len(c.Body))) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	return nil
 }
@@ -112,9 +112,9 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 			if declared > 0 && declared <= smallBody {
 				capacity = maxSize
 			}
-			if !c.Memory.TryGrow(capacity) {
+			if !c.Memory.TryGrowToward(capacity, BodyCopies*max(declared, capacity)) {
 				c.discardBody(reader)
-				return nil, request.OverloadedError(request.TooManyBytes)
+				return nil, request.MemoryError()
 			}
 		}
 		body = buffers.Grow(body, int(capacity)-len(body))

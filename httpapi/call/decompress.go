@@ -66,8 +66,9 @@ func (c *Call) readDecompressed(reader io.Reader, limit int64) ([]byte, error) {
 	for {
 		if len(body) == cap(body) {
 			capacity := min(max(2*int64(len(body)), unchargedBody), limit+1)
-			if !c.Memory.TryGrow(int64(len(c.Body)) + capacity) {
-				return nil, request.OverloadedError(request.TooManyBytes)
+			held := int64(len(c.Body)) + capacity
+			if !c.Memory.TryGrowToward(held, max(held, BodyCopies*capacity)) {
+				return nil, request.MemoryError()
 			}
 			body = buffers.Grow(body, int(capacity)-len(body))
 		}

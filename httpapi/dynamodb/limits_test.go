@@ -93,7 +93,7 @@ func TestUpdateReservesMemoryBeforeItGrows(t *testing.T) {
 		require.NoError(t, err)
 		w := &write{table: counterTable, update: update}
 
-		overloaded := request.OverloadedError(request.TooManyBytes)
+		overloaded := request.MemoryError()
 		result := w.evaluate(nil, 16<<20, func(bytes int64) error {
 			if bytes > 1<<20 {
 				return overloaded

@@ -111,7 +111,7 @@ func (x *operationCall) reserve(bytes int64) error {
 // reserveBriefly makes room for memory that is garbage before the next reservation is made.
 func (x *operationCall) reserveBriefly(bytes int64) error {
 	if !x.Memory.TryGrow(x.reserved + bytes) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	return nil
 }

@@ -268,7 +268,7 @@ func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
 		return vclock.Object{}, nil, err
 	}
 	if !r.memory.TryGrow(footprint(result.Object)) {
-		return vclock.Object{}, nil, request.OverloadedError(request.TooManyBytes)
+		return vclock.Object{}, nil, request.MemoryError()
 	}
 	// All waiters have the same generation of the table, and so the same key schema.
 	old, err := r.waiters[0].write.table.decodeItem(r.key.Name, result.Object)
@@ -286,7 +286,7 @@ func (r *round) evaluate(current item.Item, reserved int64) (final *request.Valu
 	currentBytes := reserved
 	reserve := func(bytes int64) error {
 		if !r.memory.TryGrow(reserved + bytes) {
-			return request.OverloadedError(request.TooManyBytes)
+			return request.MemoryError()
 		}
 		return nil
 	}

@@ -31,7 +31,7 @@ func (h *Handlers) Digests(c *call.Call, r request.Level) error {
 		return err
 	}
 	if !c.Memory.TryGrow(digestsMemory) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 
 	ctx, cancel := c.Context()

@@ -46,7 +46,7 @@ func (h *Handlers) Explain(c *call.Call, query ExplainQuery) error {
 		size += totalValueBytes(explanation.Replicas[i].Object)
 	}
 	if !c.Memory.TryGrow(size) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	sendExplanation(c, &explanation, query.preview)
 	return nil

@@ -78,7 +78,7 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 		return err
 	}
 	if !c.Memory.TryGrow(int64(page.Size)) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	sendPage(c, &page, options.Values, query.preview)
 	return nil

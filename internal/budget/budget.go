@@ -4,6 +4,9 @@ package budget
 
 import "sync"
 
+// maxModestRequest is the most bytes that a request may need in total to use the headroom of a Budget.
+const maxModestRequest = 768 << 10
+
 // Budget is a weighted semaphore of bytes. Amounts up to 1/4096 of the limit are not counted, which
 // avoids the lock for small requests; the limit on concurrent requests bounds those. A nil Budget
 // is unlimited. It is safe for concurrent use.
@@ -16,12 +19,23 @@ type Budget struct {
 	held   int64 // the part of used that belongs to callers blocked in Acquire
 	excess int64 // the part of used that accounts hold beyond their fair share
 	closed bool
+
+	headroom     int64 // see NewWithHeadroom
+	headroomBase int64 // where the headroom begins while the limit is overdrawn
 }
 
 // New returns a budget of limit bytes.
 func New(name string, limit int64) *Budget {
 	b := &Budget{meter: meter{name: name}, limit: limit}
 	b.freed.L = &b.mu
+	return b
+}
+
+// NewWithHeadroom is New for a budget in which large requests cannot starve modest ones. Those may use an
+// eighth of the limit on top of it and of any overdraft. Accounts have their fair shares instead.
+func NewWithHeadroom(name string, limit int64) *Budget {
+	b := New(name, limit)
+	b.headroom = limit / 8
 	return b
 }
 
@@ -34,7 +48,7 @@ func (b *Budget) TryAcquire(n, before int64) (taken int64, ok bool) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.canGrant(n, before) {
+	if !b.admit(n, before, 0) {
 		b.rejections.Add(1)
 		return 0, false
 	}
@@ -46,6 +60,20 @@ func (b *Budget) TryAcquire(n, before int64) (taken int64, ok bool) {
 func (b *Budget) canGrant(n, before int64) bool {
 	used := b.used - b.excess
 	return used+n <= b.limit || used-before < b.limit/2
+}
+
+// admit is canGrant with the headroom, for a request that will need later bytes after these n. The caller
+// holds mu, and must take the bytes if they are admitted.
+func (b *Budget) admit(n, before, later int64) bool {
+	used := b.used - b.excess
+	if b.canGrant(n, before) {
+		b.headroomBase = used + n
+		return true
+	}
+	// Grants from the headroom never raise its base, which bounds them.
+	b.headroomBase = min(b.headroomBase, used)
+	isModest := before+n+later <= maxModestRequest
+	return isModest && used+n <= max(b.limit, b.headroomBase)+b.headroom
 }
 
 // Account tracks the memory of one user's requests. Together they may hold less than remains free:
@@ -61,13 +89,13 @@ type Account struct {
 }
 
 // tryAcquireFor is TryAcquire for a share, which may have an account.
-func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
+func (b *Budget) tryAcquireFor(s *Share, n, later int64) (taken int64, ok bool) {
 	if b == nil || n <= b.limit/4096 {
 		return 0, true
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.canGrantTo(s, n) {
+	if !b.admitShare(s, n, later) {
 		b.rejections.Add(1)
 		return 0, false
 	}
@@ -75,16 +103,16 @@ func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
 	return n, true
 }
 
-// canGrantTo is canGrant for a share. Its siblings are not other requests: if they counted as such, a
+// admitShare is admit for a share. Its siblings are not other requests: if they counted as such, a
 // request could be refused on an idle node, however often it was retried. The caller holds mu.
-func (b *Budget) canGrantTo(s *Share, n int64) bool {
+func (b *Budget) admitShare(s *Share, n, later int64) bool {
 	if s.usage().guaranteed {
 		return true
 	}
 	before := s.usage().total
 	a := s.account
 	if a == nil {
-		return b.canGrant(n, before)
+		return b.admit(n, before, later)
 	}
 	// An account's own excess does count against it.
 	if !b.canGrant(n+a.excess, before-a.excess) {
@@ -216,11 +244,15 @@ func (s *Share) RequestTotal() int64 {
 
 // TryGrow extends the share to a total of bytes without blocking, and reports whether it could. A nil
 // Share is unlimited.
-func (s *Share) TryGrow(bytes int64) bool {
+func (s *Share) TryGrow(bytes int64) bool { return s.TryGrowToward(bytes, bytes) }
+
+// TryGrowToward is TryGrow for one step toward a total of final bytes. It keeps the first steps of a large
+// request out of the headroom.
+func (s *Share) TryGrowToward(bytes, final int64) bool {
 	if s == nil {
 		return true
 	}
-	taken, ok := s.budget.tryAcquireFor(s, bytes-s.Taken)
+	taken, ok := s.budget.tryAcquireFor(s, bytes-s.Taken, final-bytes)
 	s.Taken += taken
 	return ok
 }

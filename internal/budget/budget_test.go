@@ -151,3 +151,29 @@ func TestBudgetCountsRefusals(t *testing.T) {
 	require.False(t, ok)
 	require.EqualValues(t, 2, b.Rejections())
 }
+
+func TestHeadroomIsForModestRequests(t *testing.T) {
+	const limit = 96 << 20
+	for _, held := range []int64{limit, 2 * limit} {
+		b := NewWithHeadroom("test", limit)
+		large := b.NewShare()
+		require.True(t, large.TryGrow(held))
+
+		share := b.NewShare()
+		assert.False(t, share.TryGrowToward(64<<10, 4<<20), "the first step of a large request")
+		assert.True(t, share.TryGrow(maxModestRequest))
+		assert.False(t, share.TryGrow(maxModestRequest+64<<10), "no longer modest")
+		share.Release()
+
+		for range 100 {
+			b.TryAcquire(512<<10, 0)
+		}
+		assert.Equal(t, held+limit/8, b.Used())
+
+		large.Release()
+		for range 1000 {
+			b.TryAcquire(512<<10, 0)
+		}
+		assert.EqualValues(t, limit+limit/8, b.Used(), "without an overdraft")
+	}
+}

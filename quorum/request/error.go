@@ -98,6 +98,11 @@ func LimitError(refusal error) *Error {
 	return overloaded(refusal.Error() + " on this node")
 }
 
+// MemoryError returns the error for a client request whose budget.Share cannot grow.
+func MemoryError() *Error {
+	return LimitError(errors.New("the limit of request_memory is reached"))
+}
+
 func overloaded(cause string) *Error {
 	return &Error{
 		Code:       api.CodeOverloaded,
@@ -131,9 +136,6 @@ func DescribeKey(key ring.Key) string {
 	}
 	return fmt.Sprintf("key %q of bucket %s", key.Name, ring.BucketName(key.Bucket))
 }
-
-// TooManyBytes is the argument of OverloadedError when the budget.Share of a client request cannot grow.
-const TooManyBytes = "reached the limit of request_memory"
 
 // ErrSettingsFull is the Error.Err of a change for which the settings of all buckets have no room.
 var ErrSettingsFull = errors.New("the bucket settings are full")

@@ -25,7 +25,7 @@
 // # Files
 //
 //	request.go      requests and results
-//	manager.go      Manager: construction, admission control and statistics
+//	manager.go      Manager: construction, concurrency limits and statistics
 //	transaction.go  one attempt, and its commit
 //	start_queue.go  limits the transactions that compete for one key
 //	locking.go      the first round, and retries

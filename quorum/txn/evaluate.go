@@ -141,7 +141,7 @@ func (t *transaction) checkSize(read, written int) *request.Error {
 	}
 	// The encoded commit holds a second copy of the new values.
 	if !t.request.Memory.TryGrow(t.baseMemory + int64(read+2*written)) {
-		return request.OverloadedError(request.TooManyBytes)
+		return request.MemoryError()
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func (t *transaction) runWithLocks(ctx context.Context) (Result, *request.Error)
 	}
 	defer t.recordHangUp(ctx, time.Now())
 
-	place := &ticket{keys: t.keys[:len(t.request.Operations)], wake: pacing.NewSignal(), rank: rankNone}
+	place := &queuePlace{keys: t.keys[:len(t.request.Operations)], wake: pacing.NewSignal(), rank: rankNone}
 	token, e := t.awaitStart(ctx, place)
 	leave := func() { t.m.startQueues.leave(place) }
 	switch {
@@ -54,7 +54,8 @@ func (t *transaction) runWithLocks(ctx context.Context) (Result, *request.Error)
 	}
 
 	result, e := t.makeAttempts(ctx)
-	if e != nil && e.Code == api.CodeOverloaded {
+	if e != nil && len(t.refusedKeys) > 0 {
+		t.m.startQueues.keepOnly(place, t.refusedKeys)
 		time.AfterFunc(overloadPause, leave)
 	} else {
 		leave()
@@ -108,7 +109,7 @@ type lockRound struct {
 	lease     *quorum.Lease
 	waitUntil time.Time
 
-	mu      sync.Mutex      // guards the fields below, t.slowestKey, t.lockedAt and the request's memory
+	mu      sync.Mutex      // guards the fields below, t.slowestKey, t.refusedKeys, t.lockedAt and the request's memory
 	objects []vclock.Object // parallel to t.keys; empty for the keys that are not locked
 	sizes   []int           // of their values, as far as they are known
 	locked  []ring.Key      // the keys that are worth releasing, even after a failure
@@ -195,6 +196,8 @@ func (r *lockRound) lockKey(ctx context.Context, i int, lock register.Lock, opti
 		e = r.recordSize(i, len(object.Siblings[0].Value))
 	case e.ValueSize > 0:
 		e = r.recordSize(i, e.ValueSize)
+	case e.Code == api.CodeOverloaded && i != r.t.token:
+		r.t.refusedKeys = append(r.t.refusedKeys, key)
 	}
 	if e == nil {
 		return

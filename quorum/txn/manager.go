@@ -119,7 +119,7 @@ func New(config Config) *Manager {
 		config:       config,
 		registers:    config.Registers,
 		keysInFlight: budget.NewDividedLimit("txn_keys", maxKeysInFlight),
-		startQueues:  startQueues{byKey: map[ring.Key][]*ticket{}},
+		startQueues:  startQueues{byKey: map[ring.Key][]*queuePlace{}},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m

@@ -19,7 +19,7 @@ const (
 	maxStartedPerKey = 4   // enough that the leader always has a successor for the holder
 	maxQueuedPerKey  = 256 // one key must leave room in the node's limits for others
 
-	// overloadPause is how long a transaction keeps its place after a leader has refused it as overloaded.
+	// overloadPause is how long a transaction keeps its place on a key whose lock was refused as overloaded.
 	// That takes no time, and its successors would follow it as fast as they can write.
 	overloadPause = 250 * time.Millisecond
 )
@@ -28,11 +28,11 @@ const (
 // same order, so there are no deadlocks. It is safe for concurrent use.
 type startQueues struct {
 	mu    sync.Mutex
-	byKey map[ring.Key][]*ticket // sorted by rank, and then by arrival; has no empty queues
+	byKey map[ring.Key][]*queuePlace // sorted by rank, and then by arrival; has no empty queues
 }
 
-// ticket is a transaction in the queues of all its keys.
-type ticket struct {
+// queuePlace is the place of a transaction in the queues of all its keys.
+type queuePlace struct {
 	keys []ring.Key
 	wake pacing.Signal
 	rank rank // written under startQueues.mu, only for its own transaction
@@ -47,17 +47,17 @@ const (
 	rankNone // in no queue
 )
 
-// move puts a ticket behind all others of a rank. The caller must hold mu.
-func (q *startQueues) move(t *ticket, to rank) {
-	t.rank = to
-	for _, key := range t.keys {
-		queue := slices.DeleteFunc(q.byKey[key], func(other *ticket) bool { return other == t })
+// move puts a place behind all others of a rank. The caller must hold mu.
+func (q *startQueues) move(place *queuePlace, to rank) {
+	place.rank = to
+	for _, key := range place.keys {
+		queue := slices.DeleteFunc(q.byKey[key], func(other *queuePlace) bool { return other == place })
 		position := len(queue)
 		for position > 0 && queue[position-1].rank > to {
 			position--
 		}
 		if to != rankNone {
-			queue = slices.Insert(queue, position, t)
+			queue = slices.Insert(queue, position, place)
 		}
 		q.byKey[key] = queue
 		if len(queue) == 0 {
@@ -69,35 +69,44 @@ func (q *startQueues) move(t *ticket, to rank) {
 	}
 }
 
-// tryStart starts a ticket if it is at the front of all its queues, and then returns a length of 0. Otherwise
-// the ticket stays queued with the given rank, and the result is the longest queue that holds it back.
-func (q *startQueues) tryStart(t *ticket, waitAs rank) (busyKey ring.Key, length int) {
+// tryStart starts a transaction if its place is at the front of all its queues, and then returns a length of 0. Otherwise
+// the place stays queued with the given rank, and the result is the longest queue that holds it back.
+func (q *startQueues) tryStart(place *queuePlace, waitAs rank) (busyKey ring.Key, length int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if t.rank != waitAs {
-		q.move(t, waitAs)
+	if place.rank != waitAs {
+		q.move(place, waitAs)
 	}
-	for _, key := range t.keys {
-		if queue := q.byKey[key]; len(queue) > length && slices.Index(queue, t) >= maxStartedPerKey {
+	for _, key := range place.keys {
+		if queue := q.byKey[key]; len(queue) > length && slices.Index(queue, place) >= maxStartedPerKey {
 			busyKey = key
 			length = len(queue)
 		}
 	}
 	if length == 0 {
-		q.move(t, rankStarted)
+		q.move(place, rankStarted)
 	}
 	return busyKey, length
 }
 
-func (q *startQueues) leave(t *ticket) {
+func (q *startQueues) leave(place *queuePlace) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.move(t, rankNone)
+	q.move(place, rankNone)
+}
+
+// keepOnly gives up the place of a started transaction on all but some of its keys.
+func (q *startQueues) keepOnly(place *queuePlace, keys []ring.Key) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.move(place, rankNone)
+	place.keys = keys
+	q.move(place, rankStarted)
 }
 
 // awaitStart waits until the transaction may lock its keys, and writes nothing. A replay needs no keys, so it
-// gets its recorded token at once. In any case, the caller must remove the ticket from the queues.
-func (t *transaction) awaitStart(ctx context.Context, place *ticket) (token vclock.Object, e *request.Error) {
+// gets its recorded token at once. In any case, the caller must remove the place from the queues.
+func (t *transaction) awaitStart(ctx context.Context, place *queuePlace) (token vclock.Object, e *request.Error) {
 	queues := &t.m.startQueues
 	lateAt := time.Now().Add(time.Until(t.keepPlaceUntil) / 2)
 	key, length := queues.tryStart(place, rankWaiting)

@@ -36,6 +36,9 @@ type transaction struct {
 	slowestKey     ring.Key  // the last one whose leader responded in the latest attempt
 	isDuplicate    bool      // the latest attempt did not get its token, or found it recorded
 
+	// refusedKeys are the keys of operations whose locks were refused as overloaded.
+	refusedKeys []ring.Key
+
 	// began, unless 0, is the priority of all attempts. A snapshot may lock several times, and queues only once.
 	began uint64
 

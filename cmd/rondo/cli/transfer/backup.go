@@ -61,7 +61,7 @@ With --keep, backups that no retention rule selects are removed, both before and
 after the new one is written. That spares the newest two, those of the last 48
 hours, and those that are being restored or are kept until a date. Within a
 rule's period, such as a day, a backup that needs no warning is kept instead of
-a newer one that may miss writes or hold part of a transaction.
+a newer one that lacks a bucket, may miss writes or may split a transaction.
 
 The user needs read access to all buckets: rondo user add backup --read '*'.
 
