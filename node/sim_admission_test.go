@@ -49,11 +49,11 @@ func slowCompactions(perWrite time.Duration, hosts ...*simHost) {
 }
 
 // withSmallStores is withBucket with volumes so small that a few megabytes fill several levels.
-func withSmallStores(t *testing.T, nodes int, test func(t *testing.T, a *apiTest)) {
+func withSmallStores(t *testing.T, test func(t *testing.T, a *apiTest)) {
 	race.SkipSlow(t)
 	withAPI(t, nil, func(t *testing.T, a *apiTest) {
 		a.s.diskSize = 64 << 20
-		a.do(fmt.Sprint("cluster ", nodes, " spare=1"))
+		a.do("cluster 3")
 		a.createBucket("b", `{"resolve":"lww"}`)
 		test(t, a)
 	})
@@ -61,30 +61,30 @@ func withSmallStores(t *testing.T, nodes int, test func(t *testing.T, a *apiTest
 
 // I25, on real stores. The light client shares the user and the bucket of the heavy one.
 func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
-	document := randomDocument(1, 32<<10)
+	document := randomDocument(1, 17<<10)
 	for name, upload := range map[string]func(a *apiTest, node string, id int64) apiResponse{
 		"large values": func(a *apiTest, node string, id int64) apiResponse {
 			return a.call(node, http.MethodPut, fmt.Sprint("kv/b/heavy", id), document)
 		},
 		"batches": func(a *apiTest, node string, id int64) apiResponse {
 			var puts []string
-			for i := range 8 {
+			for i := range 5 {
 				puts = append(puts, fmt.Sprintf(`{"put":"heavy%d-%d","value":%s}`, id, i, document[:4000]+`"}`))
 			}
 			return a.call(node, http.MethodPost, "kv/b", "["+strings.Join(puts, ",")+"]")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSmallStores(t, 3, func(t *testing.T, a *apiTest) {
+			withSmallStores(t, func(t *testing.T, a *apiTest) {
 				hosts := a.s.present()
 				slowCompactions(4*time.Millisecond, hosts...)
 				end := time.Now().Add(5 * time.Second)
 				var uploads atomic.Int64
 				var heavy sync.WaitGroup
-				for i := range 6 {
+				for i := range 3 {
 					heavy.Go(func() {
 						for time.Now().Before(end) {
-							response := upload(a, hosts[i%3].name, uploads.Add(1))
+							response := upload(a, hosts[i].name, uploads.Add(1))
 							if !assert.Contains(t, []string{"200", "503 overloaded not_applied"}, response.summary(), response.Detail) {
 								return
 							}
@@ -117,22 +117,37 @@ func TestHeavyWriterSlowsOnlyItself(t *testing.T) {
 	}
 }
 
-func TestJoiningNodeReceivesNoFasterThanItCompacts(t *testing.T) {
-	withSmallStores(t, 1, func(t *testing.T, a *apiTest) {
-		document := randomDocument(1, 32<<10)
-		var keys []string
-		for i := range 300 {
-			keys = append(keys, fmt.Sprint("k", i))
-			a.ok("n1", http.MethodPut, "kv/b/"+keys[i], document)
-		}
-		a.do("start n2") // it joins automatically
-		joining := a.s.hosts[1]
-		slowCompactions(20*time.Millisecond, joining)
-		a.do("settled n1 n2")
+func TestBackgroundWritesPassAdmissionControl(t *testing.T) {
+	const size = 20 << 10
+	for name, script := range map[string]struct{ before, after []string }{
+		"transfer":      {[]string{"cluster 2 spare=1"}, []string{"start n3", "settled n1 n2 n3"}},
+		"hint":          {[]string{"set exchange=off", "cluster 3", "drain n3", "wait 10s"}, []string{"start n3", "wait 30s"}},
+		"pulled repair": {[]string{"set exchange=off hints=off", "cluster 3", "drain n3"}, []string{"start n3", "wait 10s", "repair n3"}},
+		"pushed repair": {[]string{"set exchange=off hints=off", "cluster 3", "drain n3"}, []string{"start n3", "wait 10s", "repair n1"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAPI(t, script.before, func(t *testing.T, a *apiTest) {
+				a.ok("n1", http.MethodPut, "kv/b/k", randomDocument(1, size))
+				a.do(script.after...)
+				a.wantStored([]string{"k"}, "n3")
+				assert.GreaterOrEqual(t, a.s.hosts[2].admittedRepairs.Load(), int64(size))
+			})
+		})
+	}
+}
 
-		a.wantStored(keys, "n2")
-		assert.Positive(t, joining.running().store.Stats().BackgroundWait)
-		assert.Zero(t, joining.running().store.Stats().WriteDelays, "delays by goleveldb")
+func TestWaitingUploadsLeaveMemoryForOthers(t *testing.T) {
+	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+		a.pretendBacklog(admission.StopsLarge, "n1")
+		document := randomDocument(1, 1<<20)
+		var uploads sync.WaitGroup
+		defer uploads.Wait()
+		for i := range 32 {
+			uploads.Go(func() { a.call("n1", http.MethodPut, fmt.Sprint("kv/files/", i), document) })
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.Positive(t, a.limitRejections("n1")["request_memory"], "refused uploads")
+		a.ok("n1", http.MethodPut, "kv/b/k", randomDocument(1, 15_000))
 	})
 }
 

@@ -33,6 +33,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/internal/test/poll"
@@ -119,6 +120,7 @@ type simHost struct {
 	boots             int
 	dir               string
 	disk              *memdisk.Disk
+	admittedRepairs   atomic.Int64 // bytes of repairs and transfers that have passed admission control
 	leastBacklog      atomic.Int64 // the lowest compaction backlog that the writes of clients see
 	saved             *simSnapshot
 	id                ring.NodeID
@@ -507,6 +509,11 @@ func (s *simulation) open(h *simHost) error {
 					}
 				case *antientropy.Config:
 					repair.apply(c)
+					admit := c.Throttle.Admit
+					c.Throttle.Admit = func(ctx context.Context, priority pacing.Priority, keys, bytes int) error {
+						h.admittedRepairs.Add(int64(bytes))
+						return admit(ctx, priority, keys, bytes)
+					}
 				case *rpc.Transport:
 					if repair.held != nil {
 						*c = heldPeers{Transport: *c, held: repair.held}

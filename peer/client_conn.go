@@ -75,7 +75,7 @@ func (c *clientConn) readLoop() error {
 			return fmt.Errorf("read from %s: %w", c.addr, err)
 		}
 		c.link.framesIn.Add(1)
-		c.link.client.config.PeerBacklogs.Record(c.link.id, admission.Backlog(f.timeout))
+		c.link.client.config.PeerBacklogs.Record(string(c.link.id), admission.Backlog(f.timeout))
 		if f.op == OpPing {
 			continue
 		}
@@ -141,7 +141,7 @@ func (c *clientConn) tick(now int64, failed []failedCall) (active bool, _ []fail
 	}
 	callsStalled := c.activeCalls() > 0 && now-max(lastActivity, c.pendingSince) >= int64(pingAfter)
 	interval := idlePingInterval
-	hasBacklog := c.link.client.config.PeerBacklogs.Of(c.link.id) > 0
+	hasBacklog := c.link.client.config.PeerBacklogs.Of(string(c.link.id)) > 0
 	if hasBacklog {
 		interval = backlogPingInterval
 	}

@@ -50,7 +50,7 @@ func (a *writeAdmission) backlogOf(id ring.NodeID) admission.Backlog {
 	if id == a.c.self {
 		return a.c.config.Backlog()
 	}
-	return a.c.config.PeerBacklogs.Of(id)
+	return a.c.config.PeerBacklogs.Of(string(id))
 }
 
 // quorumBacklog returns the highest backlog in the best quorum, so that one slow replica delays nobody.

@@ -41,14 +41,16 @@ func TestSlowFlushBlocksOnlyLargeWrites(t *testing.T) {
 	withIdleStore(t, func(t *testing.T, s *Store, live *memdisk.Disk) {
 		resume := make(chan struct{})
 		live.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
+			if op == memdisk.OpCreate && fd.Type == storage.TypeJournal {
+				time.Sleep(time.Millisecond) // so that goleveldb cannot miss the signal to flush
+			}
 			if op == memdisk.OpWrite && fd.Type == storage.TypeTable {
 				<-resume
 			}
 			return nil
 		})
-		for i := range 2 {
-			mustPut(t, s, testKey(i), strings.Repeat("v", 12<<10))
-		}
+		mustPut(t, s, testKey(0), strings.Repeat("v", 12<<10))
+		mustPut(t, s, testKey(1), strings.Repeat("v", 12<<10))
 		synctest.Wait()
 		assert.GreaterOrEqual(t, s.Backlog(), admission.Paced, "during the flush")
 

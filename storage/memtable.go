@@ -26,9 +26,12 @@ type largeBatches struct {
 	queue   pacing.Mutex  // held by the first batch that waits
 }
 
-// reserveMemtable waits until a large batch will not block other writes. The caller must call releaseMemtable.
+// reserveMemtable waits until a large batch fits, or has the memtable to itself. The caller must call
+// releaseMemtable.
 func (d *database) reserveMemtable(bytes int64) {
-	if d.tryReserveMemtable(bytes) {
+	// Between flushes, a stream of smaller batches could keep a larger one waiting.
+	mayOvertake := d.backlog.awaitingFlush.Load() == 0 || d.disk.BytesDuringFlush() > 0
+	if mayOvertake && d.tryReserveMemtable(bytes) {
 		return
 	}
 	giveUpAt := time.Now().Add(maxFlushWait)

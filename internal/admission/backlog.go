@@ -12,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/rondodb/rondo/ring"
 )
 
 // ErrBehind is the reason for every refusal of admission control.
@@ -83,7 +81,7 @@ const reportLifetime = 5 * time.Second
 // for concurrent use, and takes no lock while no node has reached Paced.
 type Reports struct {
 	latest atomic.Pointer[report] // of at least Paced
-	byNode sync.Map               // from ring.NodeID to *report
+	byNode sync.Map               // from node ID to *report
 }
 
 type report struct {
@@ -94,14 +92,14 @@ type report struct {
 func (r *report) isCurrent() bool { return r != nil && time.Since(r.at) < reportLifetime }
 
 // Record replaces the backlog of a node.
-func (r *Reports) Record(node ring.NodeID, backlog Backlog) {
+func (r *Reports) Record(nodeID string, backlog Backlog) {
 	switch {
 	case backlog >= Paced:
 		received := &report{backlog: backlog, at: time.Now()}
-		r.byNode.Store(node, received)
+		r.byNode.Store(nodeID, received)
 		r.latest.Store(received)
 	case r.AnyPaced():
-		r.byNode.Delete(node)
+		r.byNode.Delete(nodeID)
 	}
 }
 
@@ -109,8 +107,8 @@ func (r *Reports) Record(node ring.NodeID, backlog Backlog) {
 func (r *Reports) AnyPaced() bool { return r.latest.Load().isCurrent() }
 
 // Of returns the backlog of a node, or 0 if it is unknown or below Paced.
-func (r *Reports) Of(node ring.NodeID) Backlog {
-	stored, _ := r.byNode.Load(node)
+func (r *Reports) Of(nodeID string) Backlog {
+	stored, _ := r.byNode.Load(nodeID)
 	if received, _ := stored.(*report); received.isCurrent() {
 		return received.backlog
 	}
