@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -41,7 +42,11 @@ func (p *process) metric(name string) float64 {
 // A request that does not fit in the node's memory budget is rejected before anything is written,
 // and slow readers cannot push memory use above the limit.
 func TestLargeValuesInBoundedMemory(t *testing.T) {
-	nodes := startCluster(t, 3, "--max-value=20MiB")
+	nodes := startClusterWith(t, 3, func(_ int, p *proc.Process) {
+		p.Args = []string{"--max-value=20MiB"}
+		// This is about the default with 1 GiB of memory. With more, a node lets more garbage accumulate.
+		p.Env = append(p.Env, "GOMEMLIMIT=400MiB")
+	})
 	p, value := nodes[0], strings.Repeat("x", 4<<20)
 	var most float64
 	watched := func(limit float64, load func()) {
