@@ -59,10 +59,10 @@ type legendEntry struct {
 	thumbnails []plot.Thumbnailer
 }
 
-// writeCharts writes the SVG files. The throughput chart shows the largest data set that has runs.
+// writeCharts writes the SVG files. The throughput chart prefers the small data set, which all systems run.
 func writeCharts(dir string, r results) error {
 	builders := map[string]func() (chart, error){}
-	if p := cmp.Or(r.Large, r.Throughput); p != nil {
+	if p := cmp.Or(r.Throughput, r.Large); p != nil {
 		builders[partThroughput] = func() (chart, error) { return throughputChart(p) }
 	}
 	if r.ScaleOut != nil {
