@@ -60,6 +60,14 @@ type Config struct {
 	// HasData means that this node's store has held a key before this start; see MarkHasData.
 	HasData bool
 
+	// CopyID is 0 if the data directory is not known to be a copy. That of a copy is higher than that of
+	// its original.
+	CopyID uint64
+
+	// IsAccepted reports whether a peer has accepted this process under its id. It must not call the
+	// Membership. nil means that one has.
+	IsAccepted func() bool
+
 	Partitions int // of the first ring, a power of two; default 256
 	Weight     int // share in the first ring, 1 to ring.MaxWeight; default 1
 	Protocol   int // newest replica protocol version of this build, 0 to 255; announced to other nodes
@@ -289,6 +297,9 @@ func (c *Config) setDefaults() {
 	}
 	if c.UnreachableFor == nil {
 		c.UnreachableFor = func(ring.NodeID) time.Duration { return 0 }
+	}
+	if c.IsAccepted == nil {
+		c.IsAccepted = func() bool { return true }
 	}
 	if c.Resolve == nil {
 		c.Resolve = func(ctx context.Context, host string) ([]net.IP, error) {

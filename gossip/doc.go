@@ -46,7 +46,7 @@
 //   - formation.go, formation_rpc.go: its proposer and its acceptor
 //   - auto_join.go: whether a new node asks to join the ring
 //   - fencing.go: nodes that a forced failover has excluded
-//   - epoch_check.go: asking the other regions for such a failover at startup
+//   - start_check.go: asking the other members for a newer layout before serving
 //   - ring_conflict.go, ring_summary.go: two rings with the same cluster name, and which one stops
 //   - duplicate_id.go: two processes with the same node id
 //   - transport.go, secure_transport.go, log_bridge.go: memberlist's network and log

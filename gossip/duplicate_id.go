@@ -1,7 +1,9 @@
 package gossip
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,7 +19,10 @@ import (
 // address is this node's previous one, which the others have not forgotten yet. But if another
 // process responds there, a data directory was copied and both copies are running. They would give
 // the same version numbers to different values. So this node sends a challenge to the other address,
-// and the process that started last leaves the cluster.
+// and the copy leaves the cluster. If neither knows that it is one, the process that started last does.
+//
+// Usually the peers have refused the second process before that, so this is for two that have both
+// been accepted, on the two sides of a network partition.
 //
 // Anyone can send a message with any address in it. So a response counts only if it echoes the
 // random number of the challenge.
@@ -25,10 +30,11 @@ import (
 // idClaim is a challenge or a response to one, encoded as JSON.
 type idClaim struct {
 	ID      ring.NodeID `json:"id"`
-	Process uint64      `json:"process"`        // in a challenge, the random number; in a response, the process id
-	Echo    uint64      `json:"echo,omitempty"` // in a response, the random number of the challenge
-	Uptime  int64       `json:"uptime_ns"`      // of the sender
-	Addr    string      `json:"addr"`           // of the sender
+	Process uint64      `json:"process"`           // in a challenge, the random number; in a response, the process id
+	Echo    uint64      `json:"echo,omitempty"`    // in a response, the random number of the challenge
+	Uptime  int64       `json:"uptime_ns"`         // of the sender
+	CopyID  uint64      `json:"copy_id,omitempty"` // of the sender; see Config
+	Addr    string      `json:"addr"`              // of the sender
 }
 
 const (
@@ -86,7 +92,7 @@ func (d *duplicateDetector) handleIDClaim(b []byte) {
 }
 
 // evaluateIDClaim processes a message, and reports whether it needs a response. If the message proves
-// that an older process has this node's id, it marks this node as failed.
+// that a process with a better claim has this node's id, it marks this node as failed.
 func (d *duplicateDetector) evaluateIDClaim(c *idClaim) (respond bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,6 +100,13 @@ func (d *duplicateDetector) evaluateIDClaim(c *idClaim) (respond bool) {
 	fromSelf := c.Process == d.processID || c.Process == d.challenge
 	stopped := d.table.checkRunning() != nil
 	if c.ID != d.config.Self || fromSelf || stopped {
+		return false
+	}
+
+	// The original of a directory that was moved long ago must not displace it. The peers know which
+	// of the two is the member.
+	l := d.layout()
+	if l != nil && len(l.Members()) > 1 && !d.config.IsAccepted() {
 		return false
 	}
 
@@ -107,25 +120,33 @@ func (d *duplicateDetector) evaluateIDClaim(c *idClaim) (respond bool) {
 	}
 
 	uptime := time.Since(d.table.currentView().openedAt).Nanoseconds()
-	startedFirst := uptime > c.Uptime || uptime == c.Uptime && d.processID > c.Process
-	if startedFirst {
+	order := cmp.Or(cmp.Compare(c.CopyID, d.config.CopyID), cmp.Compare(uptime, c.Uptime), cmp.Compare(d.processID, c.Process))
+	if order > 0 {
 		if d.markFirstOccurrence("duplicate " + c.Addr) {
 			d.log.Error("another process runs with this node's id, from a copy of its data directory; it has to be stopped", "addr", c.Addr)
 		}
 		return false
 	}
 
-	err := fmt.Errorf("another running node at %s has this node's id: the data directory was copied; stop one of the two, and give it an empty data directory", c.Addr)
+	d.stop("another process with this node's ID is running at " + c.Addr)
+	return false
+}
+
+// ErrDuplicate means that another running process has this node's id.
+var ErrDuplicate = errors.New("the data directory was copied")
+
+// StopAsDuplicate makes this node give way to another process with its id; see Failed. evidence
+// is for the message. It may be called before Open.
+func (m *Membership) StopAsDuplicate(evidence string) { m.duplicates.stop(evidence) }
+
+func (d *duplicateDetector) stop(evidence string) {
+	err := fmt.Errorf("%w: %s", ErrDuplicate, evidence)
 	if !d.table.markDuplicate(err) {
-		return false
+		return
 	}
 	d.log.Error("duplicate node id: this node is leaving the cluster", "error", err)
-	select {
-	case d.failed <- err:
-	default:
-	}
+	d.failed <- err
 	d.wakeJoin.Notify()
-	return false
 }
 
 // sendIDChallenges sends the challenges that are due. If this node turned out to be a duplicate, it
@@ -163,6 +184,7 @@ func (d *duplicateDetector) sendIDClaim(addr string, process, echo uint64) {
 		ID:      d.config.Self,
 		Process: process,
 		Echo:    echo,
+		CopyID:  d.config.CopyID,
 		Uptime:  time.Since(d.table.currentView().openedAt).Nanoseconds(),
 		Addr:    d.table.ownAddress(),
 	}

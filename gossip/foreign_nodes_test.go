@@ -145,6 +145,42 @@ func TestCopiedDataDirectoryIsDetected(t *testing.T) {
 	})
 }
 
+func TestWhichDuplicateStops(t *testing.T) {
+	for _, test := range []struct {
+		name               string
+		copyID             uint64
+		originalIsAccepted bool
+		wantCopyStops      bool
+		wantOriginalStops  bool
+	}{
+		{name: "a known copy, although it started first", copyID: 1, originalIsAccepted: true, wantCopyStops: true},
+		{name: "the later start, if no copy is known", originalIsAccepted: true, wantOriginalStops: true},
+		{name: "neither, until the peers have decided", copyID: 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inBubble(t, func(c *cluster) {
+				original := c.formed()[2]
+				c.net.Split(hostIPs(1, 3), hostIPs(9, 9))
+				twin := c.host(9, 3, gossipAt(1))
+				twin.conf.Self = original.conf.Self
+				twin.conf.CopyID = test.copyID
+				twin.disk = original.disk.copy()
+				twin.start()
+				time.Sleep(10 * time.Second)
+				original.stop()
+				original.conf.IsAccepted = func() bool { return test.originalIsAccepted }
+				original.start()
+				time.Sleep(10 * time.Second)
+
+				c.net.HealAll()
+				time.Sleep(30 * time.Second)
+				assert.Equal(c.t, test.wantCopyStops, twin.table.isDuplicate(), "the copy stops")
+				assert.Equal(c.t, test.wantOriginalStops, original.table.isDuplicate(), "the original stops")
+			})
+		})
+	}
+}
+
 // A claim that this node's id is in use counts only if the claimed address responds to a challenge.
 func TestForgedClaimIsHarmless(t *testing.T) {
 	inBubble(t, func(c *cluster) {

@@ -35,11 +35,12 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Exact("layout query", stamp, stamp.encode(stampQuery), readStamp),
 		golden.JSON("ring summary", ringSummary{
 			Ring: 1, Founding: ring.Founding{Time: time.Unix(2, 0).UTC(), Founders: []string{"f"}}, Node: "n", Addr: "g:3",
-			Started: time.Unix(4, 0).UTC(), Live: []string{"n"}, Missing: []string{"f"}, HasMajority: true, HasData: true, OutOfService: true, SeeksCluster: true,
+			Live: []string{"n"}, Missing: []string{"f"}, HasMajority: true, HasData: true, OutOfService: true, SeeksCluster: true,
 		}),
 		golden.Bytes("echo request", encodeEcho(echoRequest, node)),
 		golden.Bytes("echo response", encodeEcho(echoResponse, node)),
 		golden.JSON("ID claim", idClaim{ID: node, Process: 1, Echo: 2, Uptime: 3, Addr: "g:3"}),
+		golden.JSON("ID claim of a copy", idClaim{ID: node, CopyID: 4}),
 
 		golden.JSON("formation accept", formRequest{Proposer: node, Ballot: 1, Layout: []byte("layout")}),
 		golden.JSON("formation query", formRequest{Proposer: node, Ballot: 1}),

@@ -20,6 +20,7 @@ type layoutManager struct {
 	stamps    *stampExchange
 	conflicts *ringConflicts
 
+	hasLayout      chan struct{} // closed once there is a layout
 	wakeBroadcast  pacing.Signal // wakes broadcastLoop: a layout was adopted
 	chosenRevision atomic.Uint64 // the newest revision passed to AdoptLayout; written under mu
 
@@ -27,7 +28,6 @@ type layoutManager struct {
 	// to disk.
 	mu             pacing.Mutex
 	form           formation
-	followedRing   string       // the id of the first ring that this new node found
 	pending        *ring.Layout // a newer layout that could not be adopted yet
 	pendingTriedAt time.Time    // when that was last tried
 }
@@ -44,6 +44,7 @@ func (lm *layoutManager) loadRingState() error {
 			return fmt.Errorf("load layout: %w", err)
 		}
 		lm.local.layout.Store(l)
+		close(lm.hasLayout)
 	}
 	if err := lm.loadHistory(); err != nil {
 		return err
@@ -100,6 +101,9 @@ func (lm *layoutManager) adoptLocked(l *ring.Layout, reason string) (bool, error
 	lm.form.setReason("")
 
 	lm.table.refresh()
+	if old == nil {
+		close(lm.hasLayout)
+	}
 	lm.stamps.startGossipingStamp()
 	lm.wakeBroadcast.Notify()
 	if l.OnlyJobsChangedSince(old) {
@@ -200,13 +204,12 @@ func (lm *layoutManager) retryPostponedAdoption() {
 }
 
 // nodesWithNewerLayout lists, in random order, the nodes that announce the newest layout, if this
-// node should fetch it. A new node follows only the first ring that it finds.
+// node should fetch it.
 func (lm *layoutManager) nodesWithNewerLayout() []*nodeState {
 	v := lm.table.currentView()
 	own := lm.layout()
 	lm.mu.Lock()
 	accepted := lm.form.state.Accepted
-	followedRing := lm.followedRing
 	lm.mu.Unlock()
 
 	var sources []*nodeState
@@ -216,15 +219,7 @@ func (lm *layoutManager) nodesWithNewerLayout() []*nodeState {
 	case accepted != nil:
 		sources = lm.layoutSources(v, nil, accepted.Ring)
 	default:
-		sources = lm.layoutSources(v, nil, followedRing)
-		if len(sources) == 0 {
-			sources = lm.layoutSources(v, nil, "")
-		}
-		if len(sources) > 0 {
-			lm.mu.Lock()
-			lm.followedRing = sources[0].meta.ClusterID
-			lm.mu.Unlock()
-		}
+		sources = lm.firstLayoutSources(v)
 	}
 	lm.shuffle(len(sources), func(i, j int) { sources[i], sources[j] = sources[j], sources[i] })
 
@@ -235,6 +230,22 @@ func (lm *layoutManager) nodesWithNewerLayout() []*nodeState {
 		}
 	}
 	return slices.DeleteFunc(sources, func(n *nodeState) bool { return n.newestPosition().before(newest) })
+}
+
+// firstLayoutSources lists the nodes of the ring that this new node should follow. It prefers a ring with
+// a majority, because a seed may be left over from an earlier cluster.
+func (lm *layoutManager) firstLayoutSources(v *view) []*nodeState {
+	preferred := lm.conflicts.ringWithMajority.Load()
+	for _, id := range v.ids {
+		n := v.nodes[id]
+		if n.up && !n.meta.isOutOfService() && ringID(n.meta.ClusterID) == preferred {
+			return lm.layoutSources(v, nil, n.meta.ClusterID)
+		}
+	}
+	if !lm.seedsTried.Load() && time.Since(v.openedAt) < discoveryTimeout {
+		return nil
+	}
+	return lm.layoutSources(v, nil, "")
 }
 
 // layoutSources lists the live nodes of one ring that announce a newer layout than own, which may be

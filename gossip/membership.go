@@ -35,7 +35,7 @@ type Membership struct {
 	duplicates *duplicateDetector
 	rejoiner   *rejoiner
 	layouts    *layoutManager
-	epoch      *epochCheck
+	start      *startCheck
 }
 
 // New loads the node's records from Config.Meta without starting anything.
@@ -72,9 +72,10 @@ func (m *Membership) createParts(a *agent) {
 		peers:         m.peers,
 		stamps:        m.stamps,
 		conflicts:     m.conflicts,
+		hasLayout:     make(chan struct{}),
 		wakeBroadcast: pacing.NewSignal(),
 	}
-	m.epoch = &epochCheck{agent: a, table: m.table, layouts: m.layouts, done: make(chan struct{})}
+	m.start = &startCheck{agent: a, table: m.table, stamps: m.stamps, layouts: m.layouts, done: make(chan struct{})}
 }
 
 // loadPersistedState reads all of this package's records from disk.
@@ -124,7 +125,7 @@ func (m *Membership) Open() error {
 	m.loops.Go(m.udp.echoLoop)
 	m.loops.Go(m.rejoiner.joinLoop)
 	m.loops.Go(m.layouts.layoutLoop)
-	m.loops.Go(m.epoch.checkEpoch)
+	m.loops.Go(m.start.run)
 	m.loops.Go(m.layouts.broadcastLoop)
 	return nil
 }
@@ -238,6 +239,6 @@ func (m *Membership) GossipAddr() string { return m.table.ownAddress() }
 // one reader.
 func (m *Membership) Changes() <-chan struct{} { return m.table.changes }
 
-// Failed delivers an error once if another running process has this node's id and started earlier.
+// Failed delivers ErrDuplicate once if this process must give way to another one with its id.
 // This node has then stopped gossiping, is never ready again, and must be stopped.
 func (m *Membership) Failed() <-chan error { return m.duplicates.failed }

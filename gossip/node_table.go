@@ -33,7 +33,7 @@ type nodeTable struct {
 	addrDisputedAt time.Time              // when other nodes last claimed another address for this one
 	openedAt       time.Time              // when this process started to listen
 	selfHasData    bool                   // this node's own store has held a key at some time
-	duplicateIDErr error                  // set if an older process has this node's id
+	duplicateIDErr error                  // set if another process has this node's id
 	closed         bool
 }
 
@@ -156,12 +156,12 @@ func (t *nodeTable) isClosed() bool {
 	return t.closed
 }
 
-// markDuplicate records that an older process has this node's id. It returns false if the table is
-// closed.
+// markDuplicate records that another process has this node's id. It returns false if that is known,
+// or the table is closed.
 func (t *nodeTable) markDuplicate(err error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed {
+	if t.closed || t.duplicateIDErr != nil {
 		return false
 	}
 	t.duplicateIDErr = err

@@ -30,8 +30,8 @@ func (m *Membership) Ready() (bool, string) {
 			reason += "; received gossip from nodes with a cluster name other than " + m.config.Cluster + ", or with a secret"
 		}
 		return false, reason
-	case m.epoch.isCheckingEpoch():
-		return false, epochCheckReason
+	case m.start.isCheckingEpoch():
+		return false, StartCheckReason
 	case l.IsMember(m.config.Self) && l.IsRebuild() && m.table.isIsolated(l):
 		return false, "the cluster is being rebuilt, and quorum requests fail until that is complete: see GET /v1/cluster/health"
 	case l.IsMember(m.config.Self) && m.table.isIsolated(l):
@@ -51,7 +51,7 @@ func (m *Membership) Ready() (bool, string) {
 // IsServingMember reports whether this node is a member that serves requests, however few of the
 // others it reaches. If not, Ready gives the reason.
 func (m *Membership) IsServingMember() bool {
-	if m.table.stopReason() != "" || m.OutOfService() || m.epoch.isCheckingEpoch() {
+	if m.table.stopReason() != "" || m.OutOfService() || m.start.isCheckingEpoch() {
 		return false
 	}
 	l := m.layout()

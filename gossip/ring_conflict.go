@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
@@ -16,8 +17,8 @@ import (
 // Two rings with one cluster name are never merged. A node reports every other ring that it meets,
 // and ring_summary.go decides whether that ring supersedes its own. If so, the node tells the other
 // nodes of its ring, and all of them stay out of service, even after a restart. If the superseded
-// ring has never held a key, its nodes forget it and follow the other one. Otherwise an operator must
-// save its keys.
+// ring has never held a key, its nodes forget it and follow the other one. The only ring with keys
+// that stays superseded is a single node, and only as long as it has seeds.
 
 // OtherRing describes another ring with this node's cluster name.
 type OtherRing struct {
@@ -33,8 +34,11 @@ type ringConflicts struct {
 	*agent
 	table *nodeTable
 
+	ringWithMajority atomic.Uint64 // the ringID of the first such ring that this node met before it had one
+	followedLeftover atomic.Bool   // a seed's ring has a majority and this node's has none; layoutLoop clears it
+
 	// These fields are used only by layoutLoop.
-	saved              bool      // the disk says that this ring is superseded
+	savedSupersededBy  uint64    // as it is on disk
 	allSupersededSince time.Time // since when all members are superseded and none has data
 
 	mu    sync.Mutex         // guards the remaining fields
@@ -100,7 +104,7 @@ func (m *Membership) SupersededBy() (id, message string) {
 	var advice string
 	switch {
 	case m.table.currentView().nodes[m.config.Self].meta.hasData():
-		advice = GiveUpRingAdvice
+		return id, fmt.Sprintf("this node has keys from when it ran alone, but its seeds belong to another ring (%s), so it serves neither reads nor writes; to join that ring, save what you need with GET /v1/buckets and GET /v1/export/BUCKET?salvage=true, then stop this node, empty its data directory and start it again; to keep running alone, restart it without --join (RONDO_JOIN) and --founders (RONDO_FOUNDERS)", id)
 	case len(m.config.Join) == 0:
 		advice = "it holds no keys: restart this node with --join (RONDO_JOIN) and the address of a node of the cluster"
 	default:
@@ -148,10 +152,24 @@ func (c *ringConflicts) receiveRingSummary(b []byte) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	isOtherRing := c.table.compareRing(other, slices.Contains(c.seeds, other.Addr))
-	if isOtherRing {
-		c.recordOtherRing(other)
+	own := c.table.ringSummary()
+	fromSeed := slices.Contains(c.seeds, other.Addr)
+	switch {
+	case own == nil:
+		if other.HasMajority && !other.OutOfService {
+			c.ringWithMajority.CompareAndSwap(0, other.Ring)
+			c.wakeLayout.Notify()
+		}
+		return
+	case own.Ring == other.Ring:
+		return
+	case own.givesWayTo(other, fromSeed):
+		c.table.supersede(other.Ring)
+	case fromSeed && !own.HasMajority && other.mayBePreferredTo(own):
+		c.followedLeftover.Store(true)
+		c.wakeLayout.Notify()
 	}
+	c.recordOtherRing(other)
 }
 
 // recordOtherRing records a contact for OtherRings. The caller holds mu.
@@ -167,17 +185,17 @@ func (c *ringConflicts) recordOtherRing(other *ringSummary) {
 	}
 }
 
-// saveSuperseded writes to disk that this ring is superseded, if it is. Only layoutLoop calls it.
+// saveSuperseded writes to disk whether this ring is superseded. Only layoutLoop calls it.
 func (c *ringConflicts) saveSuperseded() {
 	by := c.table.supersededBy.Load()
-	if by == 0 || c.saved {
+	if by == c.savedSupersededBy {
 		return
 	}
 	if err := c.config.Meta.PutMeta(metaSuperseded, binary.BigEndian.AppendUint64(nil, by)); err != nil {
-		c.log.Error("cannot record that this ring is superseded; retrying", "error", err)
+		c.log.Error("cannot record whether this ring is superseded; retrying", "error", err)
 		return
 	}
-	c.saved = true
+	c.savedSupersededBy = by
 }
 
 // loadSuperseded reads whether this ring is superseded. A node that has lost its layout clears the
@@ -189,7 +207,7 @@ func (c *ringConflicts) loadSuperseded() error {
 	}
 	if c.layout() != nil {
 		c.table.restoreSuperseded(by)
-		c.saved = true
+		c.savedSupersededBy = by
 		return nil
 	}
 	if err := c.config.Meta.PutMeta(metaSuperseded, make([]byte, 8)); err != nil {
@@ -211,9 +229,15 @@ func (c *ringConflicts) leaveRingIfSuperseded() {
 
 // mustLeaveRing tracks since when all members are superseded, and reports whether that was at least
 // leaveRingDelay ago. The time is not reset when a member disappears: the first node to leave is
-// missing from the ring, and the others must follow.
+// missing from the ring, and the others must follow. A new node that has followed the wrong seed need
+// not wait.
 func (c *ringConflicts) mustLeaveRing() bool {
 	canLeave := len(c.config.Join) > 0 && c.config.LeaveRing != nil
+	followedLeftover := c.followedLeftover.Swap(false)
+	if canLeave && followedLeftover && c.table.hasNothingToLose() {
+		return true
+	}
+
 	self, all := c.table.supersededWithoutData()
 	if !self || !canLeave {
 		return false
@@ -224,73 +248,70 @@ func (c *ringConflicts) mustLeaveRing() bool {
 	return !c.allSupersededSince.IsZero() && time.Since(c.allSupersededSince) >= leaveRingDelay
 }
 
-// summarizeRing returns this node's account of the ring l. The caller holds mu.
-func (t *nodeTable) summarizeRing(l *ring.Layout) *ringSummary {
+// hasNothingToLose reports whether this node has never been in its ring, and has never held a key.
+func (t *nodeTable) hasNothingToLose() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.selfHasData && t.local.history.Load() == neverMember && !isMemberOrJoining(t.layout(), t.config.Self)
+}
+
+// seeksCluster returns ringSummary.SeeksCluster.
+func (t *nodeTable) seeksCluster(l *ring.Layout) bool {
 	alwaysAlone := l.MinVersion() == 0 && len(l.AllMembers()) == 1 && l.IsMember(t.config.Self)
+	return alwaysAlone && len(t.config.Join) > 0
+}
+
+// ringSummary returns this node's account of its ring, or nil if it has none.
+func (t *nodeTable) ringSummary() *ringSummary {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.layout()
+	if l == nil {
+		return nil
+	}
 	s := &ringSummary{
-		Ring:         ringID(l),
+		Ring:         ringID(l.ClusterID()),
 		Founding:     l.Founding(),
 		Node:         t.config.Name,
 		Addr:         t.ownAddr,
-		Started:      t.openedAt,
 		HasData:      t.own.hasData(),
 		OutOfService: t.isOutOfService(),
-		SeeksCluster: alwaysAlone && len(t.config.Join) > 0,
+		SeeksCluster: t.seeksCluster(l),
 	}
 
 	v := t.currentView()
-	recorded := slices.Clone(s.Founding.Founders)
 	for _, member := range l.Members() {
 		// The view lacks a new member for a moment after the layout has changed.
 		n := v.nodes[member.ID]
 		if n != nil && n.up {
 			s.Live = append(s.Live, n.Name)
-		} else if n != nil {
-			recorded = append(recorded, n.Name)
+		} else {
+			s.Missing = append(s.Missing, member.Name)
 		}
-	}
-	for _, removed := range l.AutoRemovedMembers() {
-		recorded = append(recorded, removed.Name)
 	}
 	liveVoters := slices.DeleteFunc(slices.Clone(l.Voters()), func(voter ring.Member) bool {
 		n := v.nodes[voter.ID]
 		return n == nil || !n.up
 	})
 	s.HasMajority = 2*len(liveVoters) > len(l.Voters())
-
-	// A node that was always alone misses nobody: another name in its layout is its own former one.
-	if !alwaysAlone {
-		s.Missing = slices.DeleteFunc(recorded, func(name string) bool { return slices.Contains(s.Live, name) })
-	}
 	return s
 }
 
 // encodedRingSummary returns the summary of this node's ring, which must exist.
 func (t *nodeTable) encodedRingSummary() []byte {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	b, err := json.Marshal(t.summarizeRing(t.layout()))
+	b, err := json.Marshal(t.ringSummary())
 	if err != nil {
 		t.log.Error("cannot encode the summary of the ring", "error", err)
 	}
 	return b
 }
 
-// compareRing takes this node out of service if a summary is of a ring that supersedes its own. It
-// returns false if the summary is of its own ring, if it has none, or if the table is closed.
-func (t *nodeTable) compareRing(other *ringSummary, fromSeed bool) (isOtherRing bool) {
+// supersede is markSuperseded for a caller that does not hold mu.
+func (t *nodeTable) supersede(by uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l := t.layout()
-	if t.closed || l == nil || other.Ring == ringID(l) {
-		return false
-	}
-
-	if t.summarizeRing(l).givesWayTo(other, fromSeed) {
-		t.markSuperseded(other.Ring)
-		t.rebuildView()
-	}
-	return true
+	t.markSuperseded(by)
+	t.rebuildView()
 }
 
 // markSuperseded takes this node out of service in favor of another ring. The caller holds mu, and
@@ -314,12 +335,19 @@ func (t *nodeTable) restoreSuperseded(by uint64) {
 // syncConflictMeta learns from the other nodes of the ring l whether it has data and whether it is
 // superseded, and updates this node's metadata. The caller holds mu.
 func (t *nodeTable) syncConflictMeta(l *ring.Layout) {
+	t.own.setFlag(flagHasData, t.selfHasData || t.anyMemberHasData(l))
 	for _, e := range t.entries {
-		if e.up && e.meta.SupersededBy != 0 && e.meta.ClusterID == l.ClusterID() {
+		isSuperseded := e.up && e.meta.SupersededBy != 0 && e.meta.ClusterID == l.ClusterID()
+		if isSuperseded && !t.own.hasData() {
 			t.markSuperseded(e.meta.SupersededBy)
 		}
 	}
-	t.own.setFlag(flagHasData, t.selfHasData || t.anyMemberHasData(l))
+	// A first key may have arrived just before the decision, or the operator has removed the seeds.
+	if t.own.hasData() && !t.seeksCluster(l) && t.supersededBy.Load() != 0 {
+		t.supersededBy.Store(0)
+		t.announce.Notify()
+		t.log.Warn("this ring has keys, so it is no longer superseded: see GET /v1/cluster/health")
+	}
 	t.own.setFlag(flagOutOfService, t.isOutOfService())
 	t.own.SupersededBy = t.supersededBy.Load()
 }

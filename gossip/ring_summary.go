@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/ring"
 )
@@ -19,12 +18,8 @@ type ringSummary struct {
 	Node     string        `json:"node"` // the sender's name
 	Addr     string        `json:"addr"` // the sender's gossip address
 
-	Started time.Time `json:"started"` // when the sender's process started
-
-	// Live lists the names of the members that are up. Missing lists all other names that the layout
-	// records: those of founders, members, and automatically removed members.
-	Live    []string `json:"live"`
-	Missing []string `json:"missing"`
+	Live    []string `json:"live"`    // the names of the members that are up
+	Missing []string `json:"missing"` // the names of the other members
 
 	HasMajority  bool `json:"has_majority"`   // more than half of the voters are up
 	HasData      bool `json:"has_data"`       // see flagHasData
@@ -35,38 +30,57 @@ type ringSummary struct {
 }
 
 // ringID identifies a ring in messages and to operators, without revealing its ClusterID.
-func ringID(l *ring.Layout) uint64 { return ring.Digest([]byte(l.ClusterID())) }
+func ringID(clusterID string) uint64 { return ring.Digest([]byte(clusterID)) }
+
+// mayBePreferredTo is the condition of all rules: a ring never gives way to one that cannot serve, and
+// keys never give way to an empty ring.
+func (s *ringSummary) mayBePreferredTo(other *ringSummary) bool {
+	return !s.OutOfService && s.HasMajority && (s.HasData || !other.HasData)
+}
 
 // givesWayTo reports whether the other ring supersedes this one. isSeed says whether the other
 // summary comes from an address in --join.
 func (s *ringSummary) givesWayTo(other *ringSummary, isSeed bool) bool {
-	if other.OutOfService || !other.HasMajority {
+	if !other.mayBePreferredTo(s) {
 		return false
+	}
+	if s.SeeksCluster && isSeed {
+		return s.singleNodeGivesWayTo(other)
 	}
 	mayHaveData := s.HasData || len(s.Missing) > 0 // only members that are up announce their keys
-	if mayHaveData && !other.HasData {
-		return false
-	}
-
-	isNewer := s.Founding.Time.After(other.Founding.Time)
-	meantToJoin := s.SeeksCluster && isSeed
-	if meantToJoin && !s.HasData {
-		// Of two empty nodes that seek each other, one must stay.
-		return other.HasData || !other.SeeksCluster || isNewer
-	}
-
-	// A node that started later may be left over from a cluster that this one has replaced on purpose.
-	wasRunningAtFounding := isNewer && other.Started.Before(s.Founding.Time)
-	return wasRunningAtFounding && (meantToJoin || s.isRefoundingOf(other))
+	return !mayHaveData && s.isRefoundingOf(other)
 }
 
-// isRefoundingOf reports whether the other ring misses every founder of this one, and the two are not
-// separate sets of machines that happen to use the same names.
+// singleNodeGivesWayTo is givesWayTo for a single node and its seed.
+func (s *ringSummary) singleNodeGivesWayTo(seed *ringSummary) bool {
+	isNewer := s.Founding.Time.After(seed.Founding.Time)
+	switch {
+	case len(seed.Live) > 1:
+		return true
+	case s.HasData:
+		return !seed.SeeksCluster && isNewer
+	default:
+		// Of two empty nodes that seek each other, one must stay.
+		return seed.HasData || !seed.SeeksCluster || isNewer
+	}
+}
+
+// isRefoundingOf reports whether the nodes of this ring have lost their data directories, and were
+// nodes of the other ring before.
 func (s *ringSummary) isRefoundingOf(other *ringSummary) bool {
-	for _, founder := range s.Founding.Founders {
-		if !slices.Contains(other.Missing, founder) {
+	if len(s.Live) == 1 && slices.Contains(other.Missing, s.Live[0]) {
+		return true
+	}
+
+	// If the other ring still counts its founders as members, it may be left over from a cluster that
+	// this one replaces on purpose.
+	founders := other.Founding.Founders
+	for _, name := range founders {
+		isStillMember := slices.Contains(other.Live, name) || slices.Contains(other.Missing, name)
+		if isStillMember || !slices.Contains(s.Live, name) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(s.Live, func(name string) bool { return slices.Contains(other.Live, name) })
+	// The founder of a single node's ring is that node, perhaps under a former name.
+	return len(founders) > 0 && !other.SeeksCluster
 }

@@ -66,6 +66,9 @@ func (x *serverCall) serveOperation(operation *dynamodb.Operation) error {
 	if err := x.authenticateWithBody(operation.MaxBody()); err != nil {
 		return err
 	}
+	if x.AwaitLayout() == nil {
+		return call.NotReadyError(x.server.config.Node)
+	}
 
 	x.authorized = hasKeyAccess(x.User)
 	x.CountsAsInFlight = true

@@ -89,12 +89,28 @@ func (x *serverCall) serve() error {
 	if err := x.authenticate(); err != nil {
 		return err
 	}
+	if err := x.awaitStart(); err != nil {
+		return err
+	}
 	if x.route.admission != limitedAfterBody {
 		if err := x.EnterInFlight(); err != nil {
 			return err
 		}
 	}
 	return x.route.handler.Serve(&x.Call)
+}
+
+// awaitStart rejects a request while the node has only the ring from before its start. Operators can
+// still observe it. If there is no ring at all, each handler decides.
+func (x *serverCall) awaitStart() error {
+	node := x.server.config.Node
+	if x.route.permission == public || x.route.permission == observe || node.Layout() == nil {
+		return nil
+	}
+	if x.AwaitLayout() == nil {
+		return call.NotReadyError(node)
+	}
+	return nil
 }
 
 // finish releases the request's resources, updates metrics and logs, and returns the serverCall to the

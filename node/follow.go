@@ -2,21 +2,18 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
 )
 
 // watchClusterChanges reacts to changes in the cluster until ctx ends: a new layout, a node that
-// has come up, or a failed gossip listener.
+// has come up, or another process with this node's ID.
 func (in *instance) watchClusterChanges(ctx context.Context) {
 	retry := time.NewTicker(followRetry)
 	defer retry.Stop()
-	discovery := time.NewTimer(discoveryTimeout)
-	defer discovery.Stop()
+	startChecked := in.members.StartChecked()
 
 	var progress layoutProgress
 	connected := map[ring.NodeID]bool{}
@@ -38,12 +35,13 @@ func (in *instance) watchClusterChanges(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case err := <-in.members.Failed():
-			in.reportFatalError(fmt.Errorf("gossip: %w", err))
+			in.reportFatalError(in.recordDuplicate(err))
 		case <-in.members.Changes():
 			in.topology.Wake()
 			in.applyLayout(ctx, &progress)
-		case <-discovery.C:
-			progress.discoveryOver = true
+		case <-startChecked:
+			startChecked = nil
+			progress.startChecked = true
 		case <-retry.C:
 		}
 	}
@@ -54,7 +52,7 @@ type layoutProgress struct {
 	applied       *ring.Layout // the last layout that the other components were notified of
 	indexRevision uint64       // the layout revision whose field indexes the store has
 	formed        bool         // the channel formed is closed
-	discoveryOver bool         // stop waiting for members that have not been seen
+	startChecked  bool         // see gossip.Membership.StartChecked
 }
 
 // applyLayout passes changes of the current layout on to the store and the other components.
@@ -73,7 +71,7 @@ func (in *instance) applyLayout(ctx context.Context, progress *layoutProgress) {
 			in.log.Warn("cannot update the indexes; retrying", "error", err)
 		}
 	}
-	if !progress.formed && (progress.discoveryOver || in.allMembersAlive(layout)) {
+	if !progress.formed && progress.startChecked {
 		progress.formed = true
 		close(in.formed)
 	}
@@ -113,13 +111,6 @@ func (in *instance) announceIfHasHeldKeys(ctx context.Context) bool {
 		in.members.MarkHasData()
 	}
 	return used
-}
-
-// allMembersAlive reports whether every other member of a ring is alive.
-func (in *instance) allMembersAlive(layout *ring.Layout) bool {
-	return !slices.ContainsFunc(layout.AllMembers(), func(m ring.Member) bool {
-		return m.ID != in.store.NodeID() && !in.members.Alive(m.ID)
-	})
 }
 
 // connectToNewPeers connects to every node that has come up since the last call. That node then
@@ -163,9 +154,6 @@ const (
 	firstReadinessWarning    = 10 * time.Second // until the first warning that the node is not ready
 	readinessWarningInterval = 5 * time.Minute  // between later warnings
 	followRetry              = time.Second      // between retries of failed steps
-	// discoveryTimeout is how long a starting node waits to see all members of its ring before it
-	// becomes ready without them.
-	discoveryTimeout = time.Second
 )
 
 // agreedReplicaCounts lists every replication factor with which a key may ever have been written,

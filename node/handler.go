@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/peer"
@@ -22,6 +23,10 @@ type peerHandler struct {
 func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64, op peer.Op, body []byte) ([]byte, error) {
 	if op != peer.OpControl { // which carries the comparison itself
 		h.node.clock.Await(ctx)
+	}
+	appliesSettings := op == peer.OpCoordinate || op == peer.OpLock || op == peer.OpForwardedBatch
+	if appliesSettings && !h.awaitFormed() {
+		return nil, message.NewRefusal("this node is starting, and may not have the current bucket settings yet")
 	}
 	switch op {
 	case peer.OpCoordinate, peer.OpLock, peer.OpFinishTxn:
@@ -46,6 +51,24 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 		return h.node.changes.Handle(ctx, from, body)
 	}
 	return nil, fmt.Errorf("message type %d is unknown to this version", op)
+}
+
+// maxForwardHold is how long a forwarded write waits for a starting node, before another owner takes it.
+const maxForwardHold = 100 * time.Millisecond
+
+// awaitFormed waits briefly for instance.Formed.
+func (h *peerHandler) awaitFormed() bool {
+	select {
+	case <-h.node.formed:
+		return true // without the cost of a timer
+	default:
+	}
+	select {
+	case <-h.node.formed:
+		return true
+	case <-time.After(maxForwardHold):
+		return false
+	}
 }
 
 // fencingTransport keeps a fenced node from calling the survivors of the failover. They trust a peer to

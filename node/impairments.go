@@ -112,7 +112,7 @@ func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.
 	select {
 	case <-in.formed:
 	default:
-		list.add(api.CauseStarting, "discovering the other members of the ring", api.AffectsClients)
+		list.add(api.CauseStarting, gossip.StartCheckReason, api.AffectsClients)
 	}
 
 	ok, why := in.members.Membership.Ready()

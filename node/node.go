@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cluster/history"
+	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"
@@ -106,6 +107,10 @@ func (n *Node) Open() (err error) {
 
 	// This comes first because a missing secret file is created, possibly in the data directory.
 	if err := CheckDataFormat(n.config.Data); err != nil {
+		close(n.done)
+		return err
+	}
+	if err := checkNotDuplicate(n.config.Data); err != nil {
 		close(n.done)
 		return err
 	}
@@ -211,7 +216,7 @@ func (n *Node) supervise(ctx context.Context, in *instance) {
 }
 
 // reopen closes an instance and opens the next, retrying with backoff. It returns nil if ctx ends
-// first, or if the data directory is gone. cause is 0 if nothing is wrong with the store.
+// first, or if the data directory is gone or a duplicate. cause is 0 if nothing is wrong with the store.
 func (n *Node) reopen(ctx context.Context, in *instance, cause storage.ReopenCause, why error) *instance {
 	n.log.Error("reopening the store", "reason", why)
 	reopened := maps.Clone(in.reopened)
@@ -248,6 +253,10 @@ func (n *Node) reopen(ctx context.Context, in *instance, cause storage.ReopenCau
 		if err == nil {
 			n.setInstance(next)
 			return next
+		}
+		if errors.Is(err, gossip.ErrDuplicate) {
+			n.failed <- err
+			return nil
 		}
 		pause := backoff.Next()
 		n.log.Error("cannot reopen the node; retrying", "in", pause, "error", err)
@@ -304,8 +313,8 @@ func (n *Node) Drain() {
 	}
 }
 
-// Failed returns a channel that yields an error when a listener has failed. The node must then be
-// closed.
+// Failed returns a channel that yields an error when a listener has failed, or another process has
+// this node's ID. The node must then be closed.
 func (n *Node) Failed() <-chan error { return n.failed }
 
 // Close stops the node: it tells the others, stops accepting requests, finishes those in flight

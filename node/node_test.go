@@ -70,7 +70,7 @@ func TestRestartedNodeServesAtOnce(t *testing.T) {
 	n := c.start("n3")
 	ok, why := n.Ready()
 	assert.False(t, ok, "ready before it has looked for the others")
-	assert.Contains(t, why, "discovering the other members")
+	assert.Contains(t, why, "asking other nodes")
 	c.await(10*time.Second, "the node to notice that it is cut off", func() error {
 		_, why := n.Ready()
 		return poll.Expect(strings.Contains(why, "cannot reach a majority of the members"), "its reason is %q", why)

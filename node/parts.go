@@ -111,7 +111,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 // buildPeerTransport builds the server and the client of the peer protocol.
 func (in *instance) buildPeerTransport(peerListener net.Listener, handler *peerHandler, identity *secret.Identity) (err error) {
 	addr := func(id ring.NodeID) (string, bool) { return in.members.PeerAddrOf(id) }
-	in.starts = &startRecords{store: in.store, log: in.log, known: addr}
+	in.starts = &startRecords{node: in}
 	peerConfig := applyConfigHook(in.config.machine, peer.Config{
 		Starts:   in.starts,
 		Names:    in.names,
@@ -191,6 +191,8 @@ func (in *instance) buildMembership(identity *secret.Identity) error {
 		Protocol:   peer.AnnouncedProtocolVersion(),
 		LeaveRing:  in.store.ResetOnNextOpen,
 		Security:   in.config.securitySummary(),
+		CopyID:     in.store.CopyID(),
+		IsAccepted: in.starts.isAccepted,
 
 		UnreachableFor:    in.client.UnreachableFor,
 		HasBetterMTU:      in.client.HasBetterMTU,

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"testing"
@@ -145,9 +146,10 @@ func TestWritesAfterASuspensionWithoutPeersKeepTheirTTL(t *testing.T) {
 
 func TestFirstComparisonLeavesTimeForTheRequest(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "put n1 k v w=all", "crash n1", "pause n2 n3", "start n1"}, func(t *testing.T, a *apiTest) {
-		began := time.Now()
-		a.ok("n1", http.MethodGet, "kv/script/k?r=1&timeout=400ms", "")
-		assert.Less(t, time.Since(began), 400*time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
+		defer cancel()
+		a.s.hosts[0].running().clock.Await(ctx)
+		assert.NoError(t, ctx.Err())
 	})
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -66,7 +68,7 @@ func (a *apiTest) refoundWipedRegion() {
 	a.wantPage("n1", "/v1/cluster/health", "Healthy: 3 of 3")
 }
 
-func TestRefoundedRingWithDataStops(t *testing.T) {
+func TestRefoundedRingWithKeysIsLeftToTheOperator(t *testing.T) {
 	withAPI(t, nil, func(t *testing.T, a *apiTest) {
 		a.refoundWipedRegion()
 		a.ok("n1", http.MethodPut, "kv/b/stray", "2")
@@ -75,13 +77,10 @@ func TestRefoundedRingWithDataStops(t *testing.T) {
 		a.wantValue("n4", "kv/b/k", "1")
 		a.ok("n4", http.MethodPut, "kv/b/next", "3")
 		a.wantPage("n4", "/v1/cluster/health", "Degraded: another ring has the same cluster name")
-		a.wantPage("n4", "/v1/cluster/health", "which has stopped serving")
+		a.wantPage("n4", "/v1/cluster/health", "which has not been stopped")
 		a.wantPage("n4", "/metrics", "rondo_ring_conflict 1")
-		for _, node := range []string{"n1", "n2", "n3"} {
-			a.wantNoService(node)
-		}
-		a.wantPage("n1", "/v1/cluster/health", "Unavailable: another ring")
-		a.wantPage("n1", "/readyz", "GET /v1/export/BUCKET?salvage=true")
+		a.wantValue("n1", "kv/b/stray", "2")
+		a.wantPage("n1", "/v1/cluster/health", "GET /v1/export/BUCKET?salvage=true")
 
 		// Follow the advice.
 		a.wantPage("n1", "/v1/buckets", `"b"`)
@@ -129,10 +128,27 @@ func TestNodeThatFirstRanAloneStops(t *testing.T) {
 		a.ok("n4", http.MethodPut, "kv/b/trial", "2")
 
 		a.do("drain n4", "heal")
+		for _, node := range a.s.founders {
+			a.do("drain " + node)
+			a.restart(node)
+		}
 		a.s.hosts[3].joinless = false
-		a.do("start n4", "wait 1s")
+		a.s.delayPeers("n4", 100*time.Millisecond)
+		a.do("start n4")
+		a.http.CloseIdleConnections()
 		a.wantNoService("n4")
 		a.wantValue("n1", "kv/b/k", "1")
+		a.wantPage("n4", "/v1/cluster/health", "Unavailable: another ring")
+
+		// Follow both parts of the advice.
+		a.wantPage("n4", "/readyz", "restart it without --join")
+		a.wantPage("n4", "/v1/export/b?salvage=true", "trial")
+		a.s.hosts[3].joinless = true
+		a.do("heal", "drain n4", "start n4")
+		a.wantValue("n4", "kv/b/trial", "2")
+		a.s.hosts[3].joinless = false
+		a.do("wipe n4", "settled n1 n2 n3 n4")
+		a.wantValue("n4", "kv/b/k", "1")
 	})
 }
 
@@ -191,26 +207,29 @@ func TestLeftoversDoNotStopARestoredCluster(t *testing.T) {
 	})
 }
 
-func TestRestoredClusterSupersededByRunningLeftovers(t *testing.T) {
+func TestRunningLeftoversDoNotStopARestoredCluster(t *testing.T) {
 	race.SkipSlow(t)
 	setup := []string{"backup-location", "deploy join=all eu=3 spare=eu,eu,eu,eu", "start n4 n5 n6 n7", "audit"}
 	withAPI(t, setup, func(_ *testing.T, a *apiTest) {
-		const settings = `{"consistency":"linearizable"}`
-		a.createBucket("b", settings)
 		a.ok("n1", http.MethodPut, "kv/b/restored", "1")
 		a.do("back-up", "split n1 n2 n3 / n4 n5 n6 n7", "crash n1 n2 n3", "wipe n1 n2 n3", "wait 40s", "restore-backup")
 		a.http.CloseIdleConnections()
-		a.ok("n1", http.MethodPut, "kv/b/later", "2")
-		a.do("heal", "wait 60s")
-		a.wantPage("n1", "/readyz", "is superseded")
-
-		a.wantPage("n1", "/v1/buckets", "linearizable")
-		exported := a.ok("n1", http.MethodGet, "export/b?salvage=true", "").Body
-		a.do("found-again")
-		a.http.CloseIdleConnections()
-		a.createBucket("b", settings)
-		a.ok("n1", http.MethodPost, "import/b", exported)
+		a.do("heal", "wait 30s")
+		a.wantPage("n1", "/v1/cluster/health", "to give up a ring")
 		a.wantValue("n2", "kv/b/restored", "1")
-		a.wantValue("n2", "kv/b/later", "2")
+	})
+}
+
+func TestLeftoverDoesNotCaptureAReplacement(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"deploy join=all eu=3 spare=eu", "start n4", "audit"}, func(t *testing.T, a *apiTest) {
+		a.do("found-again", "start n4")
+		a.ok("n1", http.MethodPut, "kv/b/k", "1")
+		a.do("split n1 n3 / n2 n4", "wipe n2", "wait 10s")
+		require.True(t, a.s.inSecondRing(a.s.hosts[1]), "n2 follows the only ring that it reaches")
+
+		a.do("heal", "wait 90s")
+		a.wantPage("n2", "/readyz", `"ready"`)
+		a.wantValue("n2", "kv/b/k?r=all", "1")
 	})
 }

@@ -4,68 +4,69 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage"
 )
 
 // startRecords detects disk rollbacks. Each start of a store has a unique, increasing ID. Nodes
 // persist the latest start ID that they have seen of every peer, so a store that was restored from
 // an older snapshot meets peers that know a start which it does not.
 type startRecords struct {
-	store *storage.Store
-	log   *slog.Logger
-	known func(ring.NodeID) (string, bool) // nothing is kept for unknown nodes
+	node *instance
 
 	mu         sync.Mutex           // guards the fields below
 	confirmed  map[ring.NodeID]bool // by peer: it has recorded this node's current start
 	rolledBack bool                 // this store was rolled back
+	asked      bool                 // confirmStart has ended
 }
 
 var _ peer.StartRecords = (*startRecords)(nil)
 
-func (r *startRecords) Starts() []uint64 { return r.store.Starts() }
+func (r *startRecords) Starts() []uint64 { return r.node.store.Starts() }
 
 // RecordPeerStarts checks a peer's start IDs (newest first) against the recorded one, and records
 // the newest. It takes no lock, so that a stalled disk blocks only the calls that must write.
 func (r *startRecords) RecordPeerStarts(of ring.NodeID, starts []uint64) (uint64, error) {
+	if err := r.node.checkNotRunning(of, starts); err != nil {
+		return 0, err
+	}
+
 	key := "start/" + string(of)
 	recorded := uint64(0)
-	stored, err := r.store.GetMeta(key)
+	stored, err := r.node.store.GetMeta(key)
 	if len(stored) == 8 {
 		recorded = binary.BigEndian.Uint64(stored)
 	}
-	if r.store.WasRolledBack(starts, recorded) {
+	if r.node.store.WasRolledBack(starts, recorded) {
 		return recorded, errors.New("its disk was rolled back to an earlier state; it is being notified")
 	}
 
 	// The upper half of an ID increases with each start; the lower half is random.
 	isNewer := len(starts) > 0 && starts[0]>>32 >= recorded>>32 && starts[0] != recorded
-	_, isKnown := r.known(of)
+	_, isKnown := r.node.members.PeerAddrOf(of) // nothing is kept for unknown nodes
 	// Waiting for a stalled disk would keep the peer from connecting, and from learning of the stall.
-	if err == nil && isKnown && isNewer && r.store.Healthy() == nil {
-		err = r.store.PutMeta(key, binary.BigEndian.AppendUint64(nil, starts[0]))
+	if err == nil && isKnown && isNewer && r.node.store.Healthy() == nil {
+		err = r.node.store.PutMeta(key, binary.BigEndian.AppendUint64(nil, starts[0]))
 		if err == nil {
 			return starts[0], nil
 		}
 	}
 	if err != nil {
 		// The start stays unconfirmed, which costs the peer at most a new incarnation.
-		r.log.Warn("cannot record the start of a peer", "node", of, "error", err)
+		r.node.log.Warn("cannot record the start of a peer", "node", of, "error", err)
 	}
 	return recorded, nil
 }
 
 // CheckOwnStart receives the latest start ID that a peer has recorded for this node.
 func (r *startRecords) CheckOwnStart(by ring.NodeID, last uint64) {
-	forgot, err := r.store.CheckRollback(last)
+	forgot, err := r.node.store.CheckRollback(last)
 	if err != nil {
-		r.log.Error("this store was rolled back to an earlier state", "seen_by", by, "error", err)
+		r.node.log.Error("this store was rolled back to an earlier state", "seen_by", by, "error", err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,7 +74,29 @@ func (r *startRecords) CheckOwnStart(by ring.NodeID, last uint64) {
 	if r.confirmed == nil {
 		r.confirmed = make(map[ring.NodeID]bool)
 	}
-	r.confirmed[by] = !forgot && last == r.store.Starts()[0]
+	r.confirmed[by] = !forgot && last == r.node.store.Starts()[0]
+}
+
+// HandleDuplicate stops this node, unless its cluster has accepted it. The refusal then comes from a
+// clone of the cluster.
+func (r *startRecords) HandleDuplicate(refusal string) {
+	if !r.isAccepted() {
+		r.node.members.StopAsDuplicate(refusal)
+	}
+}
+
+// isAccepted reports whether this node has asked its peers to record its start, and one of them has.
+func (r *startRecords) isAccepted() bool {
+	confirmed, _ := r.countConfirmations()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.asked && confirmed > 0
+}
+
+func (r *startRecords) markAsked() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.asked = true
 }
 
 // countConfirmations counts the nodes that have recorded this start.
@@ -101,10 +124,11 @@ func handleConfirmStart(context.Context, ring.NodeID, struct{}) (struct{}, error
 // confirmStart has the other members record this start before the store continues with its old
 // incarnation. Any two majorities intersect, so a store that was rolled back meets a member that
 // has seen a later start. If too few members respond, the store takes a new incarnation. An error
-// means that the store was rolled back.
+// means that the store was rolled back, or that this node is already running.
 func (in *instance) confirmStart(layout *ring.Layout) error {
-	if layout == nil || in.store.Stats().UncleanStart {
-		return nil // it already has a new incarnation, or has issued no dots
+	defer in.starts.markAsked()
+	if layout == nil {
+		return nil // it has issued no dots
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), confirmStartTimeout)
 	defer cancel()
@@ -126,12 +150,14 @@ func (in *instance) confirmStart(layout *ring.Layout) error {
 	confirmed := 0
 	forgot := false
 	majority := others/2 + 1
-	for pending := others; pending > 0; pending-- {
-		if confirmed >= majority || confirmed+pending < majority {
-			break
-		}
+	for pending := others; pending > 0 && confirmed < majority; pending-- {
 		<-answers
 		confirmed, forgot = in.starts.countConfirmations()
+	}
+	select {
+	case err := <-in.members.Failed():
+		return in.recordDuplicate(err)
+	default:
 	}
 	switch {
 	case forgot:

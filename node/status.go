@@ -93,8 +93,8 @@ func (in *instance) Region() string {
 	return ringMember(in.Layout(), ring.Member{ID: in.store.NodeID(), Region: in.config.Region}).Region
 }
 
-// Formed returns a channel that is closed once Layout is known, and this node has seen the other
-// members or discovery has timed out.
+// Formed returns a channel that is closed once Layout is known, and this node has asked the other
+// members for a newer one.
 func (in *instance) Formed() <-chan struct{} { return in.formed }
 
 // ReadOnlyReason says why this node refuses writes, or returns "" if it does not. A pause applies only

@@ -206,6 +206,20 @@ func (c *Client) Connect(to ring.NodeID) error {
 	return err
 }
 
+// ConnectedStart identifies the process to which this client is connected, by the start of its store:
+// see StartRecords. It returns 0 if there is no open connection to the node.
+func (c *Client) ConnectedStart(to ring.NodeID) uint64 {
+	l := (*c.links.Load())[to]
+	if l == nil {
+		return 0
+	}
+	conn := l.conn.Load()
+	if conn == nil || conn.isClosed() {
+		return 0
+	}
+	return conn.start.Load()
+}
+
 // IsReconnecting reports whether dials to a node were failing, but none has since the last call of
 // Connect. UnreachableFor may then be out of date. It never blocks.
 func (c *Client) IsReconnecting(to ring.NodeID) bool {

@@ -22,6 +22,7 @@ type clientConn struct {
 	staleSince int64       // since when it is not Identity.Current, or 0; used only by the sweeper
 
 	ready atomic.Bool                // the hello exchange has succeeded
+	start atomic.Uint64              // see Client.ConnectedStart
 	large atomic.Pointer[clientConn] // of an ordinary connection: the large one, once it is ready
 
 	// outbox.mu guards the fields below. Times are nanoseconds on the client's clock.

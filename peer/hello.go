@@ -45,7 +45,7 @@ type versionRange struct {
 //
 //	magic (4) · length of the rest (4) · lowest and highest version (uvarint) · connection class (1) ·
 //	session (8) · cluster, from, to, cluster identity and refusal (uvarint length and bytes each) ·
-//	starts (uvarint count, 8 each) · seen (8) · further fields of later versions ·
+//	starts (uvarint count, 8 each) · seen (8) · duplicate (1, only if set) · further fields of later versions ·
 //	checksum (4, over everything before it)
 type hello struct {
 	versions versionRange
@@ -59,7 +59,12 @@ type hello struct {
 
 	starts []uint64 // of the sender's store: see StartRecords
 	seen   uint64   // from the server: the last start of the client's store that it remembers
+
+	duplicate bool // from the server: the cause of the refusal is ErrDuplicate
 }
+
+// ErrDuplicate means that another process with the same node ID has just responded.
+var ErrDuplicate = errors.New("another process with its ID is running")
 
 // StartRecords detects disks that were rolled back to an older state, such as a restored snapshot.
 // Each start of a store has an id, and nodes remember the last start of each other's stores. So a
@@ -70,12 +75,15 @@ type StartRecords interface {
 	Starts() []uint64
 
 	// RecordPeerStarts records another node's starts, and returns the last one that this node
-	// remembers from then on, or 0. An error means that the other node has forgotten a start, and
-	// refuses the connection.
+	// remembers from then on, or 0. An error refuses the connection. If it wraps ErrDuplicate, the
+	// other node's HandleDuplicate is called.
 	RecordPeerStarts(of ring.NodeID, starts []uint64) (last uint64, err error)
 
 	// CheckOwnStart reports the last start of this node's store that another node remembers.
 	CheckOwnStart(by ring.NodeID, last uint64)
+
+	// HandleDuplicate reports that another node has refused this one with ErrDuplicate.
+	HandleDuplicate(refusal string)
 }
 
 const (
@@ -122,6 +130,9 @@ func (h *hello) Wire(c *wire.Codec) {
 	wireHelloText(c, &h.refusal)
 	wire.List(c, &h.starts, 8, func(start *uint64) { c.Fixed64(start) })
 	c.Fixed64(&h.seen)
+	if h.duplicate || c.Reading && len(c.Rest()) > 0 {
+		c.Bools(&h.duplicate)
+	}
 }
 
 // wireHelloText encodes or decodes a string of at most maxHelloText bytes.
@@ -233,15 +244,16 @@ func (c *Config) checkAuthenticatedID(theirs hello, authenticatedID string) erro
 	return &refusedError{fmt.Sprintf("node %s refuses node %s: it has authenticated as node %s", c.Self, theirs.from, authenticatedID)}
 }
 
-// recordStarts records the starts in another node's hello: see StartRecords.RecordPeerStarts. The
-// error is a *refusedError.
-func (c *Config) recordStarts(theirs hello) (seen uint64, err error) {
+// recordStarts records the starts in another node's hello, and adds the result to mine: see
+// StartRecords.RecordPeerStarts. The error is a *refusedError.
+func (c *Config) recordStarts(mine *hello, theirs hello) (err error) {
 	if c.Starts == nil {
-		return 0, nil
+		return nil
 	}
-	seen, err = c.Starts.RecordPeerStarts(theirs.from, theirs.starts)
+	mine.seen, err = c.Starts.RecordPeerStarts(theirs.from, theirs.starts)
 	if err != nil {
-		return seen, &refusedError{fmt.Sprintf("node %s refuses node %s: %v", c.Self, theirs.from, err)}
+		mine.duplicate = errors.Is(err, ErrDuplicate)
+		return &refusedError{fmt.Sprintf("node %s refuses node %s: %v", c.Self, theirs.from, err)}
 	}
-	return seen, nil
+	return nil
 }

@@ -259,6 +259,9 @@ func (l *link) handshake(ctx context.Context, c *clientConn, nc net.Conn, authen
 	if config.Starts != nil && genuine && theirs.seen != 0 {
 		config.Starts.CheckOwnStart(l.id, theirs.seen)
 	}
+	if config.Starts != nil && genuine && theirs.duplicate {
+		config.Starts.HandleDuplicate(theirs.refusal)
+	}
 	if theirs.refusal != "" {
 		return &refusedError{theirs.refusal}
 	}
@@ -266,6 +269,9 @@ func (l *link) handshake(ctx context.Context, c *clientConn, nc net.Conn, authen
 	if err := l.checkServerHello(mine, theirs, authenticatedID); err != nil {
 		sendRefusal(nc, err, config.DialTimeout)
 		return err
+	}
+	if len(theirs.starts) > 0 {
+		c.start.Store(theirs.starts[0])
 	}
 	return nil
 }
@@ -300,8 +306,7 @@ func (l *link) checkServerHello(mine, theirs hello, authenticatedID string) erro
 	if err := config.checkAuthenticatedID(theirs, authenticatedID); err != nil {
 		return err
 	}
-	_, err := config.recordStarts(theirs)
-	return err
+	return config.recordStarts(&mine, theirs)
 }
 
 // sendRefusal tells the server why the client refuses it, so that the reason is in both logs. It

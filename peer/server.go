@@ -306,12 +306,10 @@ func (s *Server) acceptHello(rawConn net.Conn, mine *hello, theirs hello, authen
 		return nil, err
 	}
 	if s.config.Starts != nil {
-		var err error
 		mine.starts = s.config.Starts.Starts()
-		mine.seen, err = s.config.recordStarts(theirs)
-		if err != nil {
-			return nil, err
-		}
+	}
+	if err := s.config.recordStarts(mine, theirs); err != nil {
+		return nil, err
 	}
 	return s.register(rawConn, theirs)
 }

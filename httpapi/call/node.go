@@ -11,8 +11,9 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// maxRingWait is how long a request waits for a node that has just started to learn the ring.
-const maxRingWait = time.Second
+// maxRingWait is how long a request waits for a node that has just started to learn the ring. It
+// exceeds the second that this takes while a member is down.
+const maxRingWait = 1500 * time.Millisecond
 
 // ErrShuttingDown is the cause with which long-running requests are canceled when the server stops.
 var ErrShuttingDown = errors.New("this node is shutting down")
@@ -36,8 +37,8 @@ type Node interface {
 	// write calls it.
 	ReadOnlyReason() string
 
-	// Formed is closed once the ring is known and the node has tried to contact its members.
-	// Requests are served from then on.
+	// Formed is closed once the ring is known and the node has asked its members for a newer one.
+	// Until then, its users and bucket settings may be out of date.
 	Formed() <-chan struct{}
 }
 
@@ -50,8 +51,8 @@ func NotReadyError(node Node) error {
 	return problem.Reject(api.CodeNotReady, "%s", reason)
 }
 
-// AwaitLayout returns the ring, or nil if none is known. On a node that has just started, it waits
-// briefly for Node.Formed, so that early requests are served rather than rejected.
+// AwaitLayout returns the ring, or nil until Node.Formed. On a node that has just started, it waits
+// briefly for that, so that early requests are served rather than rejected.
 func (c *Call) AwaitLayout() *ring.Layout {
 	node := c.env.Node
 	select {
@@ -64,11 +65,12 @@ func (c *Call) AwaitLayout() *ring.Layout {
 	defer timer.Stop()
 	select {
 	case <-node.Formed():
+		return node.Layout()
 	case <-timer.C:
 	case <-c.env.Stopping.Done():
 	case <-c.Request.Context().Done():
 	}
-	return node.Layout()
+	return nil
 }
 
 // StreamContext returns the context for a request that has no timeout. It ends when the client

@@ -131,7 +131,6 @@ func (x *operationCall) createTable() error {
 	}
 	x.Bucket = name
 	definition, err := input.parse()
-	x.AwaitLayout() // read-only mode is part of it
 	if err := cmp.Or(err, x.checkEncryption(input.SSESpecification), kv.CheckWritable(x.config.Node)); err != nil {
 		return err
 	}
