@@ -77,7 +77,7 @@ func withVariableNames(err error) error {
 // name or a path.
 func rejectQuotes(v string) error {
 	if n := len(v); n > 1 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
-		return fmt.Errorf("%s has quotes around it, which would count as part of it: leave them out, as in %s", v, v[1:n-1])
+		return errors.New("the value has quotes around it, which would count as part of it: leave them out")
 	}
 	return nil
 }

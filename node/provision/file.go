@@ -89,6 +89,8 @@ type parser struct {
 	misplacedBuckets []string // see findBuckets
 }
 
+// errorAt returns an error with the line of a node. Health shows it, and any text that the parser does not
+// recognize may be a misplaced password, so the message must not quote such text.
 func (p *parser) errorAt(node *yaml.Node, format string, args ...any) error {
 	return fmt.Errorf("%s:%d: %s", p.path, node.Line, fmt.Sprintf(format, args...))
 }
@@ -105,6 +107,9 @@ func (p *parser) parseFile() error {
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
+		if err != nil && strings.Contains(err.Error(), "unknown anchor") { // the only error that quotes the file
+			return fmt.Errorf("%s: a value begins with *, but there is no YAML anchor with that name", p.path)
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", p.path, err)
 		}
@@ -119,7 +124,7 @@ func (p *parser) forEachField(mapping *yaml.Node, visit func(key, value *yaml.No
 	seen := map[string]bool{}
 	return p.forEachPair(mapping, func(key, value *yaml.Node) error {
 		if seen[key.Value] {
-			return p.errorAt(key, "%q is given twice", key.Value)
+			return p.errorAt(key, "the field in column %d is given twice", key.Column)
 		}
 		seen[key.Value] = true
 		return visit(key, value)
@@ -186,7 +191,7 @@ func (p *parser) parseSection(key, value *yaml.Node) error {
 	case "users":
 		return p.forEachEntry(value, p.parseUser)
 	}
-	return p.errorAt(key, "unknown section %q: use buckets or users", key.Value)
+	return p.errorAt(key, "unknown section: use buckets or users")
 }
 
 // isStraySetting reports whether an entry is not a bucket, but a setting that lacks indentation.
@@ -204,8 +209,8 @@ func isBucketSetting(field string) bool {
 
 // checkBucketName returns an error if a bucket with this name cannot be provisioned.
 func checkBucketName(name string) error {
-	if err := call.CheckBucketName(name); err != nil {
-		return errors.New(problem.Detail(err))
+	if call.CheckBucketName(name) != nil {
+		return fmt.Errorf("a bucket name must have 1 to %d bytes, contain only A-Z a-z 0-9 . _ -, and not be . or .. alone", api.MaxBucketName)
 	}
 	if strings.HasSuffix(name, api.RecoveredSuffix) {
 		return errors.New("a bucket of recovered writes cannot be provisioned: use another name")
@@ -234,6 +239,9 @@ func (p *parser) parseBucket(name, definition *yaml.Node) error {
 	err := p.forEachField(definition, func(key, value *yaml.Node) error {
 		if key.Value == "table" {
 			return p.errorAt(key, "a DynamoDB table cannot be provisioned: use CreateTable")
+		}
+		if !isBucketSetting(key.Value) {
+			return p.errorAt(key, "bucket %s: unknown field in column %d: use the settings of PUT /v1/buckets/BUCKET", name.Value, key.Column)
 		}
 		var decoded any
 		if err := value.Decode(&decoded); err != nil {
@@ -282,7 +290,7 @@ func (p *parser) parseUser(name, definition *yaml.Node) error {
 	}
 	if p.seenUsers[name.Value] {
 		p.spec.users = *p.spec.users.Without(name.Value) // the first entry may grant more than was meant
-		return p.errorAt(name, "user %s is given twice", name.Value)
+		return p.errorAt(name, "this user is given twice")
 	}
 	if _, exists := p.spec.users.User(name.Value); exists {
 		return p.errorAt(name, "user %s is already declared by --admin-password-file (RONDO_ADMIN_PASSWORD_FILE)", name.Value)
@@ -300,14 +308,13 @@ func (p *parser) parseUser(name, definition *yaml.Node) error {
 			passwordFile = value.Value
 			return nil
 		}
-		field, _, _ := strings.Cut(key.Value, ":") // without a space, YAML takes a password for part of the name
-		return p.errorAt(key, "unknown field %q: a user has grants and password_file", field)
+		return p.errorAt(key, "unknown field in column %d: a user has grants and password_file", key.Column)
 	})
 	if err != nil {
 		return err
 	}
 	if passwordFile == "" || len(grants) == 0 {
-		return p.errorAt(name, "user %s needs a password_file, and grants such as [write carts]", name.Value)
+		return p.errorAt(name, "a user needs a password_file, and grants such as [write carts]")
 	}
 
 	if !filepath.IsAbs(passwordFile) {
@@ -327,7 +334,7 @@ func (p *parser) parseGrants(list *yaml.Node) ([]auth.Grant, error) {
 	for _, item := range list.Content {
 		grant, err := auth.ParseGrant(resolveAlias(item).Value)
 		if err != nil {
-			return nil, p.errorAt(item, "%v", err)
+			return nil, p.errorAt(item, "invalid grant in column %d: %v", item.Column, errors.Unwrap(err))
 		}
 		grants = append(grants, grant)
 	}

@@ -1,7 +1,9 @@
 package provision
 
 import (
+	"errors"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -54,18 +56,18 @@ func TestMalformedFilesAreRefused(t *testing.T) {
 func TestInvalidEntriesAreSkipped(t *testing.T) {
 	for _, test := range []struct{ text, want string }{
 		{"buckets:\n a:\n a:", "p.yaml:3: bucket a is given twice"},
-		{"users:\n a: {password_file: strong, grants: [admin]}\n a:", "p.yaml:3: user a is given twice"},
+		{"users:\n a: {password_file: strong, grants: [admin]}\n a:", "p.yaml:3: this user is given twice"},
 		{"buckets:\n a:\n consistency: linearizable", "p.yaml:3: bucket a: indent consistency"},
 		{"buckets:\n a:\n  w: 1\n index: [b]\n ttl: 1h", "p.yaml:5: bucket a: indent ttl"},
 		{"buckets:\n ttl: 1h", "p.yaml:2: expected fields"},
 		{"buckets:\n a/b:", "p.yaml:2: "},
-		{"buckets:\n a:\n  w: 1\n  tll: 1h", `p.yaml:4: bucket a: "tll": unknown field`},
+		{"buckets:\n a:\n  w: 1\n  tll: 1h", "p.yaml:4: bucket a: unknown field in column 3"},
 		{"buckets:\n a:\n  resolve: last\n  w: 1", "p.yaml:3: bucket a: resolve="},
 		{"buckets:\n a:\n  consistency: linearizable\n  w: 1", "p.yaml:2: bucket a"},
-		{"users:\n a:\n  password: hunter2", `p.yaml:3: unknown field "password"`},
-		{"users:\n a: {password:hunter2}", `p.yaml:2: unknown field "password"`},
+		{"users:\n a:\n  password: hunter2", "p.yaml:3: unknown field in column 3"},
+		{"users:\n a: {password:hunter2}", "p.yaml:2: unknown field in column 6"},
 		{"users:\n a:\n  grants:\n  - read b\n  - wirte b", "p.yaml:5: "},
-		{"users:\n a: {password_file: strong}", "p.yaml:2: user a needs"},
+		{"users:\n a: {password_file: strong}", "p.yaml:2: a user needs"},
 		{"users:\n a: {password_file: weak, grants: [admin]}", "p.yaml:2: weak: the password must have 32"},
 		{"users:\n a: {password_file: hunter2, grants: [admin]}", "p.yaml:2: read the password"},
 		{"users:\n a: {password_file: admin, grants: [admin]}", "p.yaml:2: user a would have the same password"},
@@ -78,6 +80,28 @@ func TestInvalidEntriesAreSkipped(t *testing.T) {
 		assert.Nil(t, spec.buckets["a"], test.text)
 		assert.NotNil(t, spec.buckets["good"], test.text)
 		assert.Len(t, spec.users.Users(), 1, "only admin must remain of %q", test.text)
+	}
+}
+
+func TestErrorsQuoteNoMisplacedPassword(t *testing.T) {
+	for _, place := range []string{
+		"HERE",
+		"{HERE}",
+		"users: {HERE, HERE}",
+		"users: {a: HERE}",
+		"users: {a: {HERE}}",
+		"users: {a: {grants: [admin, HERE]}}",
+		"users: {a: {grants: [admin], password_file: HERE}}",
+		"buckets: {HERE}",
+		"buckets: {a: {HERE}}",
+	} {
+		for _, form := range []string{"=", ":", ": ", " ", ": *", ": !!int "} {
+			text := strings.ReplaceAll(place, "HERE", "password"+form+"hunter2")
+			spec, err := load(t, text)
+			err = errors.Join(err, spec.Check())
+			require.Error(t, err, text)
+			assert.NotContains(t, err.Error(), "hunter2", text)
+		}
 	}
 }
 
