@@ -74,6 +74,7 @@ func (x *serverCall) authenticate() error {
 // useSession makes the request one of a session's user, which is aborted if that user loses permissions.
 func (x *serverCall) useSession(session *authSession) {
 	x.attributeToUser(session.user, session.account)
+	x.authorizeProposals(session)
 	if x.conn != nil {
 		x.conn.lastSession.Store(session)
 		x.conn.countActive(session, 1)

@@ -4,10 +4,14 @@ import (
 	"context"
 	"time"
 
+	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/topology"
+	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/ring"
 )
 
-// A request is authorized once, when it starts. If it outlives its permissions, as a watch or a slow
+// A request is authorized when it starts. If it outlives its permissions, as a watch or a slow
 // upload or download can, a background loop closes its connection. That works even while the handler
 // is blocked on the client, and no handler has to remember to check.
 
@@ -65,18 +69,48 @@ func (s *Server) isRevoked(session *authSession) bool {
 		return s.hasExpired(session.recheckedExpires)
 	}
 
-	user, expires := users.Authenticate(session.user.Name, session.password)
-	if user == nil {
+	expires, valid := session.recheck(users)
+	if !valid {
 		return true
-	}
-	for _, grant := range session.user.Grants {
-		if !user.IsAllowed(grant.Action, grant.Bucket, grant.Prefix) {
-			return true
-		}
 	}
 	session.recheckedUsers = users
 	session.recheckedExpires = expires
 	return s.hasExpired(expires)
+}
+
+// recheck reports whether a user list has the session's password and all of its grants, and when the
+// password expires according to that list.
+func (session *authSession) recheck(users *auth.List) (expires time.Time, valid bool) {
+	user, expires := users.Authenticate(session.user.Name, session.password)
+	if user == nil {
+		return time.Time{}, false
+	}
+	for _, grant := range session.user.Grants {
+		if !user.IsAllowed(grant.Action, grant.Bucket, grant.Prefix) {
+			return time.Time{}, false
+		}
+	}
+	return expires, true
+}
+
+// authorizeProposals has each proposal of the request check its session against the layout that it
+// changes. Otherwise a removed admin could create a new one through a node that has missed the removal.
+func (x *serverCall) authorizeProposals(session *authSession) {
+	needs := x.route.permission
+	mayChangeLayout := needs == administer || needs == manageBucket || needs == readAll // readAll records backups
+	if !mayChangeLayout || session.user == builtinAdmin {
+		return
+	}
+	s := x.server
+	ctx := topology.WithAuthorizer(x.Request.Context(), func(current *ring.Layout) error {
+		users := s.decodeUsers(current.Part(ring.Users)) // current may be older than the cached list
+		expires, valid := session.recheck(users)
+		if !valid || s.hasExpired(expires) {
+			return problem.Reject(problem.PermissionDenied, "the password or a grant of user %s has been revoked: repeat the request if the user may still make this change", session.user.Name)
+		}
+		return nil
+	})
+	x.Request = x.Request.WithContext(ctx)
 }
 
 // DisableRevocation implements call.Hooks.

@@ -302,6 +302,7 @@ func TestLostMajorityStopsBeforeItIsFenced(t *testing.T) {
 		a.do("wait 10s")
 		assert.Regexp(t, "^Unavailable: this node serves neither reads nor writes", a.healthMessage("n2"))
 		assert.Equal(t, "503 quorum_unavailable not_applied", a.call("n2", http.MethodPut, "buckets/b", `{"r":"one"}`).summary())
+		assert.Equal(t, "503 ring_unavailable not_applied", a.call("n2", http.MethodPost, "cluster/ring", `{"set":{"n2":{"weight":2}}}`).summary())
 
 		a.do("heal", "wait 15s")
 		a.wantFenced("n2", "n3")

@@ -74,6 +74,34 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 	return paxos.Admission{}
 }
 
+// authorizerKey is the context key of WithAuthorizer.
+type authorizerKey struct{}
+
+// WithAuthorizer returns a context under which a Manager proposes a change of a layout only if authorize
+// accepts that layout. Voters accept a proposal only for the newest layout, so the check holds even if this
+// node is behind. An error from authorize is returned as it is, and means that the change was not applied.
+func WithAuthorizer(ctx context.Context, authorize func(current *ring.Layout) error) context.Context {
+	return context.WithValue(ctx, authorizerKey{}, authorize)
+}
+
+// checkAuthorized applies the authorizer of ctx. The node's own work has none.
+func checkAuthorized(ctx context.Context, current *ring.Layout) error {
+	if authorize, ok := ctx.Value(authorizerKey{}).(func(*ring.Layout) error); ok {
+		return authorize(current)
+	}
+	return nil
+}
+
+// checkMayPropose returns an error unless both this node and the caller may propose a successor of current.
+func (m *Manager) checkMayPropose(ctx context.Context, current *ring.Layout) error {
+	// The members that a rebuild or a failover has excluded may be a majority of their old ring. What they
+	// agree on is lost.
+	if !m.config.AwaitEpochCheck(ctx) || m.config.OutOfService() {
+		return newError(Unavailable, "this node is or may be fenced, or its ring is superseded: send the request to a node that is ready, and see GET /readyz on this one")
+	}
+	return checkAuthorized(ctx, current)
+}
+
 // commitNextVersion proposes next as the version of the ring that follows current, and adopts whichever
 // layout is chosen. It returns nil if that is the proposed step. The adopted layout may have newer
 // settings than next, if the members agreed on them in the meantime. reason is for the log.
@@ -105,6 +133,10 @@ func (m *Manager) commitNextVersion(ctx context.Context, current, next *ring.Lay
 // result. It returns the newest layout that it has learned, which need not be next, and whether an
 // Accept request for next may have been sent.
 func (m *Manager) runPaxos(ctx context.Context, current, next *ring.Layout, reason string) (newest *ring.Layout, acceptSent bool, err error) {
+	if err := m.checkMayPropose(ctx, current); err != nil {
+		return nil, false, err
+	}
+
 	// Two proposals from one node would only preempt each other.
 	select {
 	case m.proposing <- struct{}{}:

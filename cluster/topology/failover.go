@@ -334,6 +334,9 @@ func (m *Manager) forceFailover(ctx context.Context, c api.RingChange) (*api.Rin
 // proposeFailover proposes next as a failover from a layout, and adopts and returns whichever layout
 // is chosen.
 func (m *Manager) proposeFailover(ctx context.Context, from, next *ring.Layout) (*ring.Layout, error) {
+	if err := checkAuthorized(ctx, from); err != nil {
+		return nil, err
+	}
 	voters, who := failoverAcceptors(from, next)
 	kind := "failover"
 	if next.IsRebuild() {

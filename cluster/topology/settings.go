@@ -85,14 +85,13 @@ func (m *Manager) SetTransferLimit(ctx context.Context, bytesPerSecond int64) (a
 // reviseSettings has the members agree on a new revision of the layout, in the same way as
 // ChangeSettings.
 func (m *Manager) reviseSettings(ctx context.Context, change func(current *ring.Layout) (next *ring.Layout, err error)) error {
-	// The members that a rebuild or a failover has excluded may be a majority of their old ring. What they
-	// agree on is lost.
-	if !m.config.AwaitEpochCheck(ctx) || m.config.OutOfService() {
-		return newError(Unavailable, "this node is or may be fenced, or its ring is superseded: send the request to a node that is ready, and see GET /readyz on this one")
-	}
 	for {
 		v, err := m.requireView()
 		if err != nil {
+			return err
+		}
+		// runPaxos checks this too, but the errors below would mislead such a caller, or reveal newer settings.
+		if err := m.checkMayPropose(ctx, v.layout); err != nil {
 			return err
 		}
 		if reason := v.noMajorityReason(v.layout); reason != "" {

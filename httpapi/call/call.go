@@ -52,7 +52,8 @@ type Hooks interface {
 	// of cluster metadata that needs no admin permission.
 	RequireAudit() error
 
-	// DisableRevocation lets the request finish even if its user loses permissions meanwhile.
+	// DisableRevocation lets the request finish even if its user loses permissions meanwhile. Its
+	// proposals are still checked.
 	DisableRevocation()
 }
 
