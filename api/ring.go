@@ -108,8 +108,8 @@ type RingPlan struct {
 	Zones        []PlanZone   `json:"zones"`
 	Balance      Balance      `json:"balance"`
 	// Redundancy describes whether partitions have fewer replicas during or after the change.
-	Redundancy string `json:"redundancy"`
-	Risk       string `json:"risk"` // describes what can go wrong
+	Redundancy string   `json:"redundancy"`
+	Risk       []string `json:"risk"` // lists what can go wrong
 	// ID identifies the plan by the resulting owners and lost nodes.
 	ID      string   `json:"id"`
 	Refused []string `json:"refused"` // why the change is refused; empty = it is possible

@@ -65,7 +65,7 @@ func (r *fakeRing) PlanChange(ctx context.Context, c api.RingChange) (*api.RingP
 		Regions: []api.PlanRegion{},
 		Ring:    layout.Version(), Partitions: layout.Partitions(), Bytes: 1 << 30,
 		Balance: api.Balance{Before: 1, After: 1}, Redundancy: "Every partition keeps its copies.",
-		Risk: "None.", Refused: []string{}, Unknown: []string{},
+		Risk: []string{"none"}, Refused: []string{}, Unknown: []string{},
 	}
 	for _, m := range r.f.layout.Load().Members() {
 		p.Nodes = append(p.Nodes, api.PlanNode{

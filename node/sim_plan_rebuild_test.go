@@ -101,7 +101,7 @@ func (s *simulation) giveUpLostKeys(plan api.RingPlan) {
 		if slices.ContainsFunc(l.Owners(partition, settings.N), survives) {
 			continue
 		}
-		if !strings.Contains(plan.Risk, fmt.Sprintf("keys in buckets with n=%d", settings.N)) {
+		if !strings.Contains(riskText(plan), fmt.Sprintf("keys in buckets with n=%d", settings.N)) {
 			s.problem("unannounced: %s/%s loses all its replicas, and the preview says: %s", key.bucket, key.name, plan.Risk)
 		}
 		for i := range key.writes {

@@ -36,6 +36,8 @@ func (a *apiTest) previewRebuild(node string) api.RingPlan {
 	return decodeResponse[api.RingChangeResult](a.t, a.ok(node, http.MethodPost, "cluster/ring", rebuildPreview)).Plan
 }
 
+func riskText(p api.RingPlan) string { return strings.Join(p.Risk, "; ") }
+
 // wantRingResponse requests a ring change, checks the status, and returns the detail of an error.
 func (a *apiTest) wantRingResponse(node, body string, status int, header ...string) string {
 	a.t.Helper()
@@ -108,7 +110,8 @@ func TestRebuildByFollowingTheAdvice(t *testing.T) {
 
 		plan := a.previewRebuild("n1")
 		assert.Empty(t, plan.Refused)
-		assert.Regexp(t, `^about 6\d % of the keys in buckets with n=1 \(cache\) are lost[^;]*; writes and deletes that reached only n2 and n3`, plan.Risk)
+		assert.Regexp(t, `^about 6\d % of the keys in buckets with n=1 \(cache\) are lost`, plan.Risk[0])
+		assert.Regexp(t, `^writes and deletes that reached only n2 and n3`, plan.Risk[1])
 		a.wantRingResponse("n1", `{"rebuild":true}`, http.StatusConflict)
 		a.wantRingResponse("n1", `{"rebuild":true,"accept_loss":true,"add":["n2"]}`, http.StatusBadRequest)
 		a.wantRingResponse("n1", `{"rebuild":true,"accept_loss":true,"plan":"0123456789abcdef"}`, http.StatusConflict)
@@ -204,7 +207,7 @@ func TestRebuild(t *testing.T) {
 				a.loseVolumes(c.lost)
 				a.do(c.after...)
 
-				assert.Contains(t, a.previewRebuild("n2").Risk, c.risk)
+				assert.Contains(t, riskText(a.previewRebuild("n2")), c.risk)
 				a.rebuild("n2")
 				for path, value := range want {
 					a.wantValue("n2", path, value)
@@ -224,7 +227,7 @@ func TestRebuildAcceptsTheLossOfTheSurvivor(t *testing.T) {
 		a.wantKeysOK("n1", http.MethodPut, "kv/b/k%d", "1")
 		a.loseVolumes("n2 n3")
 		a.do("lose n1", "start n1", "wait 10s")
-		assert.Contains(t, a.previewRebuild("n2").Risk, "of any age may be lost")
+		assert.Contains(t, riskText(a.previewRebuild("n2")), "of any age may be lost")
 		a.rebuild("n2")
 		for i := range 20 {
 			a.wantValue("n2", fmt.Sprint("kv/b/k", i), "404 key_not_found")
@@ -367,7 +370,7 @@ func TestRebuildReleasesLocksOfLostTransactions(t *testing.T) {
 		r.leaveUnreleased(r.increment(keys...))
 		slot := r.coordinator.sent("commit")[0].key
 		r.loseVolumes(strings.Join(r.owners(slot.Bucket, slot.Name), " "))
-		assert.Contains(t, r.previewRebuild("n1").Risk, "part of a transaction")
+		assert.Contains(t, riskText(r.previewRebuild("n1")), "part of a transaction")
 		r.rebuild("n1")
 
 		r.transactElsewhere(r.increment(keys...))
@@ -405,7 +408,7 @@ func TestRebuildDoesNotUseFormerMembers(t *testing.T) {
 		a.loseVolumes("n2 n3") // n3 gets its first disk back
 		plan := a.previewRebuild("n1")
 		assert.Contains(t, strings.Join(plan.Refused, "; "), "start n3 with an empty data directory")
-		assert.Contains(t, plan.Risk, "is fenced too")
+		assert.Contains(t, riskText(plan), "is fenced too")
 
 		a.do("swap-disk n3", "start old-n3", "wipe n3", "wait 25s")
 		assert.Contains(t, a.wantRingResponse("old-n3", rebuildRequest, http.StatusConflict), "send the request to n1")

@@ -64,7 +64,7 @@ func (s *planner) describeLossRisk(next *ring.Layout) string {
 // independently, which breaks the atomicity of transactions.
 func (s *planner) warnOfPartialTransactions(p *api.RingPlan, next *ring.Layout) {
 	if s.usesTransactions && (next.IsForcedFailover() || s.describeLossRisk(next) != "") {
-		p.Risk += "; this cluster uses transactions, and only part of a transaction may survive: check the invariants of your application afterward"
+		p.Risk = append(p.Risk, "this cluster uses transactions, and only part of a transaction may survive: check the invariants of your application afterward")
 	}
 }
 

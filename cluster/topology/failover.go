@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -202,7 +201,7 @@ func (s *planner) failoverObstacles(f *failover) (reasons []string) {
 }
 
 // describeFailoverRisk describes what a forced failover may lose.
-func (s *planner) describeFailoverRisk(next *ring.Layout) string {
+func (s *planner) describeFailoverRisk(next *ring.Layout) []string {
 	risks := []string{
 		fmt.Sprintf("acknowledged writes that only %s hold are lost, in linearizable buckets too: a lock may be granted again, and a request with a lost Idempotency-Key applied again", joinNames(s.names(next.LostMembers()))),
 		"if these nodes are still running, they may accept writes until they learn of the failover, and those are lost as well: stop them, or keep clients away from them",
@@ -234,7 +233,7 @@ func (s *planner) describeFailoverRisk(next *ring.Layout) string {
 		risks = append(risks, fmt.Sprintf(`%s may have lost data: where that is a majority of the owners, reads fail until you accept the loss with POST /v1/node?node=NAME {"accept_loss":"ID"} (rondo accept-loss)`, joinNames(recovering)))
 	}
 	risks = append(risks, s.interruptedFailoverRisks(next)...)
-	return strings.Join(risks, "; ")
+	return risks
 }
 
 // interruptedFailoverRisks warns of earlier failovers that have a different effect from next, and

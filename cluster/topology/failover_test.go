@@ -128,7 +128,7 @@ func (w *world) failoverRisk(i int, promote string) string {
 	w.t.Helper()
 	p, _, err := w.manager(i).planFailover(w.t.Context(), api.RingChange{Promote: promote, Force: true})
 	require.NoError(w.t, err)
-	return p.Risk
+	return riskText(p)
 }
 
 // A majority of ap accepts a failover, but the proposer receives only the response of n4, which has

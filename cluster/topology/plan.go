@@ -111,7 +111,7 @@ func (s *planner) checkFreeSpace(change *resolvedChange, p *api.RingPlan) {
 			continue
 		}
 		shortage := fmt.Sprintf("%s has %d MiB free, but would receive %d MiB", n.Name, free>>20, n.ReceivesBytes>>20)
-		p.Risk = shortage + "; " + p.Risk
+		p.Risk = slices.Insert(p.Risk, 0, shortage)
 		if s.automatic {
 			change.addRefusal(`%s: give it a larger disk, or add it anyway with "add" or "replace" in POST /v1/cluster/ring (rondo ring add or replace)`, shortage)
 		}

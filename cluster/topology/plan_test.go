@@ -137,7 +137,7 @@ func TestPlanOfAJoin(t *testing.T) {
 		t.Errorf("zones %+v, want %+v", p.Zones, want)
 	}
 	assert.Contains(t, p.Redundancy, "keeps all its replicas throughout", "redundancy")
-	assert.Contains(t, p.Risk, "none known", "redundancy")
+	assert.Contains(t, riskText(p), "none known", "redundancy")
 	assert.Equal(t, uint64(2), next.Version())
 	assert.Equal(t, ring.Transferring, next.Phase())
 	assert.Empty(t, next.LostMembers())
@@ -178,7 +178,7 @@ func TestPlanOfReplacingADeadNode(t *testing.T) {
 	if want := fmt.Sprintf("until the change completes, %d partitions with 2 of 3 replicas live: another failure would stop quorum requests for them, but lose no write that a quorum acknowledged; replicas afterwards: 3", owned); p.Redundancy != want {
 		t.Errorf("got  %s\nwant %s", p.Redundancy, want)
 	}
-	assert.Contains(t, p.Risk, "writes that only n5 may hold are lost", "risk")
+	assert.Contains(t, riskText(p), "writes that only n5 may hold are lost", "risk")
 	assert.Equal(t, []string{"n5"}, p.Unknown, "risk")
 }
 
@@ -411,9 +411,9 @@ func TestPlanForASmallDisk(t *testing.T) {
 			require.NoError(t, err)
 			short := room == 1000
 			if short {
-				assert.Regexp(t, "^n4 has 0 MiB free", p.Risk, "room for %d bytes, autoJoined %v", room, autoJoined)
+				assert.Regexp(t, "^n4 has 0 MiB free", riskText(p), "room for %d bytes, autoJoined %v", room, autoJoined)
 			} else {
-				assert.NotRegexp(t, "^n4 has 0 MiB free", p.Risk, "room for %d bytes, autoJoined %v", room, autoJoined)
+				assert.NotRegexp(t, "^n4 has 0 MiB free", riskText(p), "room for %d bytes, autoJoined %v", room, autoJoined)
 			}
 			if short && autoJoined {
 				assert.NotEmpty(t, p.Refused, "room for %d bytes, autoJoined %v", room, autoJoined)
@@ -431,9 +431,11 @@ func TestPlanWarnsOfPartialTransactions(t *testing.T) {
 		s.usesTransactions = usesTransactions
 		p, _, err := s.planChange(api.RingChange{Remove: remove, AcceptLoss: true})
 		require.NoError(t, err)
-		return p.Risk
+		return riskText(p)
 	}
 	assert.Contains(t, risk(true, "n2", "n3"), warning)
 	assert.NotContains(t, risk(false, "n2", "n3"), warning)
 	assert.NotContains(t, risk(true, "n2"), warning, "nothing is lost")
 }
+
+func riskText(p *api.RingPlan) string { return strings.Join(p.Risk, "; ") }

@@ -76,7 +76,7 @@ func (s *planner) adviceWithMajority() string {
 }
 
 // describeRebuildRisk describes what a rebuild may lose, the worst first.
-func (s *planner) describeRebuildRisk(next *ring.Layout) string {
+func (s *planner) describeRebuildRisk(next *ring.Layout) []string {
 	lost := joinNames(s.names(next.LostMembers()))
 	risks := s.describeLostBuckets(next)
 	if recovering := s.recoveringSurvivors(next); len(recovering) > 0 {
@@ -107,7 +107,7 @@ func (s *planner) describeRebuildRisk(next *ring.Layout) string {
 		risks = append(risks, fmt.Sprintf("this plan replaces the change in progress (%s)", describeLayout(s.layout)))
 	}
 	risks = append(risks, "a rebuild cannot be cancelled")
-	return strings.Join(risks, "; ")
+	return risks
 }
 
 // describeLostBuckets describes, for each replica count, the partitions of which no replica survives.

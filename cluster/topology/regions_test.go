@@ -85,9 +85,9 @@ func TestPlanNamesBucketsThatBecomeSlow(t *testing.T) {
 		p, _, err := s.planChange(api.RingChange{Regions: map[string]api.RegionChange{"ap": {Add: true, Role: role}}})
 		require.NoError(t, err)
 		if named {
-			assert.Contains(t, p.Risk, "carts and locks", "a new %s region", role)
+			assert.Contains(t, riskText(p), "carts and locks", "a new %s region", role)
 		} else {
-			assert.NotContains(t, p.Risk, "carts and locks", "a new %s region", role)
+			assert.NotContains(t, riskText(p), "carts and locks", "a new %s region", role)
 		}
 	}
 }
@@ -174,7 +174,7 @@ func TestFailoverPlanNamesSurvivorsThatHaveLostData(t *testing.T) {
 	require.NoError(t, err)
 	next, err := f.firstLayout(time.Now())
 	require.NoError(t, err)
-	assert.Contains(t, s.describeFailoverRisk(next), "; n5 may have lost data")
+	assert.Contains(t, strings.Join(s.describeFailoverRisk(next), "; "), "; n5 may have lost data")
 }
 
 func TestRemovingADeadReadReplicaLosesNoWrites(t *testing.T) {
@@ -182,9 +182,9 @@ func TestRemovingADeadReadReplicaLosesNoWrites(t *testing.T) {
 		p, _, err := regionSituation(t, role, 4, 5, 6).planChange(api.RingChange{Regions: map[string]api.RegionChange{"us": {Remove: true}}})
 		require.NoError(t, err)
 		if want {
-			assert.Contains(t, p.Risk, "may hold are lost", "a dead %s region", role)
+			assert.Contains(t, riskText(p), "may hold are lost", "a dead %s region", role)
 		} else {
-			assert.NotContains(t, p.Risk, "may hold are lost", "a dead %s region", role)
+			assert.NotContains(t, riskText(p), "may hold are lost", "a dead %s region", role)
 		}
 	}
 }

@@ -88,7 +88,7 @@ func describeFaultTolerance(live, replicas int) string {
 }
 
 // describeRisks describes what can go wrong with the change from next to its final layout, end.
-func (s *planner) describeRisks(next, end *ring.Layout) string {
+func (s *planner) describeRisks(next, end *ring.Layout) []string {
 	if next.IsRebuild() {
 		return s.describeRebuildRisk(next)
 	}
@@ -123,7 +123,7 @@ func (s *planner) describeRisks(next, end *ring.Layout) string {
 	if len(out) == 0 {
 		out = append(out, "none known: the change pauses if a node fails")
 	}
-	return strings.Join(out, "; ") + ". You can cancel the change until it completes"
+	return append(out, "you can cancel the change until it completes")
 }
 
 // lostPrimaryMembers returns the lost members in primary regions. A read replica counts for no

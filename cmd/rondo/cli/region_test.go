@@ -25,7 +25,7 @@ func (y *regionStory) answer(r *http.Request, body string) (int, string) {
 	 {"name":"eu2","region":"eu","state":"lost","weight":1,"partitions_before":2},
 	 {"name":"us1","region":"us","state":"stays","weight":1,"partitions_before":2,"partitions_after":2}],
 	 "zones":[{"region":"eu"},{"region":"us"}],"balance":{"before":1,"after":1},
-	 "risk":"acknowledged writes that only eu1 and eu2 hold are lost"}`
+	 "risk":["acknowledged writes that only eu1 and eu2 hold are lost","a forced failover cannot be cancelled"]}`
 	const replicas = `[{"node":"eu1","region":"eu","role":"owner","ok":true},{"node":"us1","region":"us","role":"owner","ok":true}]`
 	switch r.Method + " " + r.URL.Path {
 	case "GET /v1/cluster":

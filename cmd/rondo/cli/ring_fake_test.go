@@ -121,7 +121,7 @@ const growingPlan = `{"ring":7,"partitions":4,"moves":3,"minimum_moves":3,"bytes
   {"name":"n4","id":"a4","state":"joins","zone":"a","weight":1,"partitions_before":0,"partitions_after":3,"receives_bytes":1288490188,"sends_bytes":0,"bytes_before":0,"bytes_after":1288490188}],
  "zones":[{"zone":"a","nodes_before":1,"nodes_after":2,"partitions_before":4,"partitions_after":6},{"zone":"b","nodes_before":1,"nodes_after":1,"partitions_before":4,"partitions_after":3},
   {"zone":"c","nodes_before":1,"nodes_after":1,"partitions_before":4,"partitions_after":3}],
- "balance":{"before":1,"after":1.0},"redundancy":"every partition keeps its 3 copies all the time.","risk":"none beyond that of any node's failure.","refused":[],"unknown":["n9"]}`
+ "balance":{"before":1,"after":1.0},"redundancy":"every partition keeps its 3 copies all the time.","risk":["none beyond that of any node's failure"],"refused":[],"unknown":["n9"]}`
 
 // Rings of the story in which n4 joins three others.
 const (

@@ -194,7 +194,7 @@ function planCard(view) {
       `: ${plan.moves} partition replicas${minimumText}`,
     ),
     h('p', {}, sentence(plan.redundancy)),
-    h('p', { class: 'soft' }, `Risk: ${plan.risk}.`),
+    h('p', { class: 'soft' }, `Risk: ${plan.risk.join('; ')}.`),
     h('p', { class: 'actions' },
       button('Start', () => startChange(view), { class: 'main' }),
       cancelButton,

@@ -34,8 +34,8 @@ func planText(plan *api.RingPlan) string {
 	if plan.Redundancy != "" {
 		fmt.Fprintf(&out, "Redundancy: %s.\n", strings.TrimSuffix(plan.Redundancy, "."))
 	}
-	if plan.Risk != "" {
-		fmt.Fprintf(&out, "Risk: %s.\n", strings.TrimSuffix(plan.Risk, "."))
+	if len(plan.Risk) > 0 {
+		fmt.Fprintf(&out, "Risk:\n  - %s\n", strings.Join(plan.Risk, "\n  - "))
 	}
 	if len(plan.Unknown) > 0 {
 		fmt.Fprintf(&out, "The sizes do not include %s, which did not respond.\n", shell.AndList(plan.Unknown))
