@@ -12,14 +12,23 @@ import (
 // still be running, or come back with their disks. The survivors treat them like nodes of another
 // ring. An excluded node keeps its old layout, so that its data can still be read. Once it has seen
 // the new layout it is fenced, even after a restart: it accepts no more writes, and serves only
-// reads that salvage its data. In this package, a rebuild counts as a forced failover.
+// reads that salvage its data, unless it becomes a survivor of a still later rebuild. In this package,
+// a rebuild counts as a forced failover.
 
 var errFenced = errors.New("a rebuild or a forced failover has excluded this node from the cluster")
 
-const fencedReason = "this node is fenced: a rebuild or a forced failover has excluded it from the cluster, and it serves neither reads nor writes; save any data that exists only here (GET /v1/export/BUCKET?salvage=true, or rondo export --salvage), then stop it and empty its data directory; start it again only if no other node has taken its place"
+const fencedReason = `this node is fenced: a rebuild or a forced failover has excluded it from the cluster, and it serves neither reads nor writes; if that cluster is permanently lost, keep this data: stop the remaining nodes of that cluster, and preview a rebuild on this node with POST /v1/cluster/ring {"rebuild":true,"dry_run":true}; otherwise save any data that exists only here (GET /v1/export/BUCKET?salvage=true, or rondo export --salvage), then stop it and empty its data directory; start it again only if no other node has taken its place`
 
 // Fenced reports whether this node knows that a forced failover has excluded it. It never blocks.
 func (m *Membership) Fenced() bool { return m.local.isFenced() }
+
+// FencedBy returns the newest epoch that excludes this node, or 0 if it is not fenced. It never blocks.
+func (m *Membership) FencedBy() ring.Epoch {
+	if !m.Fenced() {
+		return 0
+	}
+	return ring.Epoch(m.local.fencedBy.Load())
+}
 
 // IsFencedFrom reports whether this node is fenced, and another one has continued in a later epoch. It
 // never blocks.

@@ -479,3 +479,58 @@ func TestRebuildIsRefusedOnOutdatedRing(t *testing.T) {
 		assert.Regexp(t, `n4.* has a newer ring`, a.wantRingResponse("n3", rebuildRequest, http.StatusConflict))
 	})
 }
+
+// The survivor is lost during a rebuild, whose empty nodes then fence the intact volumes.
+func TestRebuildFromFencedVolumes(t *testing.T) {
+	race.SkipSlow(t)
+	for _, earlierRebuilds := range []int{0, 1} {
+		t.Run(fmt.Sprint(earlierRebuilds, " earlier rebuilds"), func(t *testing.T) {
+			withAPI(t, []string{"secret", "cluster 3"}, func(t *testing.T, a *apiTest) {
+				for range earlierRebuilds {
+					a.do("wipe n2 n3", "wait 25s")
+					a.rebuild("n1")
+				}
+				lock := a.takeLock("n1")
+				a.want("puts n1 k 20 v w=all dw=all", "20 times ok")
+				a.loseVolumes("n2 n3")
+				a.wantRingResponse("n1", rebuildRequest, http.StatusAccepted)
+				abandoned := a.s.newestRing()
+				a.do("swap-disk n1", "start old-n2 old-n3", "wait 25s")
+				a.wantFenced("old-n2", "old-n3")
+				a.do("crash old-n3", "start old-n3", "wait 1s")
+				a.http.CloseIdleConnections()
+				for range 10 {
+					assert.Contains(t, a.wantRingResponse("old-n3", rebuildRequest, http.StatusConflict), "still runs")
+					assert.Contains(t, a.wantRingResponse("old-n2", rebuildRequest, http.StatusConflict), "still runs")
+					a.do("wait 7s")
+				}
+
+				a.do("swap-disk n2 n3", "start n1 n2 n3", "wait 25s")
+				a.http.CloseIdleConnections()
+				advice := a.callPath("n2", http.MethodGet, "/readyz", "").Detail
+				assert.Equal(t, []string{rebuildPreview}, advisedRingChanges(advice))
+				assert.Contains(t, a.previewRebuild("n2").Risk[0], "has fenced these survivors")
+				a.rebuild("n2")
+				assert.Greater(t, a.s.newestRing().Epoch().Failovers(), abandoned.Epoch().Failovers(), "no clock decides")
+				assert.Greater(t, a.s.newestRing().MinVersion(), abandoned.Version()+1000)
+
+				a.do("start old-n1 old-n2 old-n3", "crash n3", "start n3", "wait 25s")
+				a.http.CloseIdleConnections()
+				a.wantFenced("old-n1", "old-n2", "old-n3")
+				a.want("gets n1 k 20 r=all", "20 times v")
+				a.want("puts n3 new 20 v w=all", "20 times ok")
+				lock.check("n2")
+			})
+		})
+	}
+}
+
+// One member of the old region is fenced, and the others have not heard of the failover.
+func TestForcedFailoverRefusesFencedSurvivor(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
+		a.do("crash eu", "wait 25s", "failover us", "start n1", "wait 15s")
+		a.do("crash us", "wait 25s", "start n2", "wait 25s")
+		assert.Contains(t, a.wantRingResponse("n2", `{"promote":"eu","force":true}`, http.StatusConflict), "n1 is fenced")
+	})
+}

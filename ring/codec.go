@@ -315,7 +315,7 @@ func (c *change) decodeFrom(r *fieldReader, l *Layout) error {
 		l.lineage.rebuilt = flags&flagRebuilt != 0
 	}
 
-	followsParent := l.Epoch().Failovers() == l.ParentEpoch().Failovers()+1 && l.ForkVersion() < l.version
+	followsParent := l.Epoch().Failovers() > l.ParentEpoch().Failovers() && l.ForkVersion() < l.version
 	switch {
 	case r.truncated:
 		return fmt.Errorf("%w: too short", ErrEncoding)

@@ -16,7 +16,7 @@ type Epoch uint64
 
 const epochOrderBits = 48
 
-// Failovers returns the number of forced failovers that led to the epoch.
+// Failovers returns the number of forced failovers that led to the epoch, including abandoned ones.
 func (e Epoch) Failovers() int { return int(e >> epochOrderBits) }
 
 // lineage records the origin of an epoch. It is zero in the first epoch.
@@ -65,13 +65,14 @@ func (l *Layout) ForceFailover(survivors []Member, order uint64) (*Layout, error
 			return nil, fmt.Errorf("force a failover: %s is not a member of ring %d", m.Name, l.version)
 		}
 	}
-	return l.beginEpoch(survivors, order)
+	return l.beginEpoch(survivors, l.Epoch(), order)
 }
 
 // Rebuild is ForceFailover to survivors and new nodes. At least one of the members must be a survivor
-// in a primary region, because the new nodes have no vote until the change is complete.
-func (l *Layout) Rebuild(members []Member, order uint64) (*Layout, error) {
-	next, err := l.beginEpoch(members, order)
+// in a primary region, because the new nodes have no vote until the change is complete. The new
+// epoch also outranks fencedBy, which is the newest epoch that has fenced a survivor, or 0.
+func (l *Layout) Rebuild(members []Member, fencedBy Epoch, order uint64) (*Layout, error) {
+	next, err := l.beginEpoch(members, max(l.Epoch(), fencedBy), order)
 	if err != nil {
 		return nil, err
 	}
@@ -80,9 +81,12 @@ func (l *Layout) Rebuild(members []Member, order uint64) (*Layout, error) {
 	return next, nil
 }
 
-// beginEpoch returns the first layout of a new epoch, which changes the ring to these members.
-func (l *Layout) beginEpoch(members []Member, order uint64) (*Layout, error) {
-	overflows := l.Revision() > math.MaxUint64-2*failoverGap || l.Epoch().Failovers() == math.MaxUint16
+// beginEpoch returns the first layout of a new epoch, which changes the ring to these members. Its
+// epoch and version exceed those of the epoch after, which is at least that of l.
+func (l *Layout) beginEpoch(members []Member, after Epoch, order uint64) (*Layout, error) {
+	failovers := after.Failovers() + 1
+	gap := failoverGap * uint64(failovers-l.Epoch().Failovers())
+	overflows := l.Revision() > math.MaxUint64-2*gap || failovers > math.MaxUint16
 	if overflows || order>>epochOrderBits != 0 {
 		return nil, fmt.Errorf("force a failover: no epoch follows ring %d", l.version)
 	}
@@ -99,9 +103,9 @@ func (l *Layout) beginEpoch(members []Member, order uint64) (*Layout, error) {
 	}
 
 	from := *l
-	from.version += failoverGap - 1
+	from.version += gap - 1
 	from.lineage = lineage{
-		epoch:  Epoch(l.Epoch().Failovers()+1)<<epochOrderBits | Epoch(order),
+		epoch:  Epoch(failovers)<<epochOrderBits | Epoch(order),
 		parent: l.Epoch(),
 		forkAt: l.version,
 	}

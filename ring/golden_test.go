@@ -25,7 +25,7 @@ func TestGoldenSamples(t *testing.T) {
 	survivor := members[2]
 	survivor.ReadReplica = false
 	failover := must(t)(removed.ForceFailover([]Member{survivor}, 7))
-	rebuild := must(t)(regions.Rebuild([]Member{members[0], {ID: NodeID(fmt.Sprintf("%032x", 5)), Name: "n2", Region: "eu", Weight: 1}}, 8))
+	rebuild := must(t)(regions.Rebuild([]Member{members[0], {ID: NodeID(fmt.Sprintf("%032x", 5)), Name: "n2", Region: "eu", Weight: 1}}, 0, 8))
 	founded := must(t)(NewFoundingLayout("cluster", 4, members[:2], time.UnixMilli(1_800_000_000_000)))
 
 	// Decode accepts a layout only if encoding it again gives the same bytes.

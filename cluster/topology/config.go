@@ -24,6 +24,9 @@ type Membership interface {
 	Nodes() []Node        // all members and all other live nodes, sorted by id
 	WasInRing() bool      // this node may hold data from an earlier membership
 
+	FencedBy() ring.Epoch          // the newest epoch that excludes this node, or 0
+	IsFencedFrom(ring.NodeID) bool // this node is fenced, and the other one is in a later epoch
+
 	// AdoptLayout writes a chosen layout to disk and makes it the current one. It returns false if the
 	// layout is not newer than the current one. reason is for the log.
 	AdoptLayout(l *ring.Layout, reason string) (bool, error)

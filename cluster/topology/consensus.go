@@ -44,6 +44,7 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 		return refuse("has no ring yet")
 	}
 	m.history.record(l)
+	mayLiftFence := name == failoverRegister && m.config.Membership.FencedBy() != 0
 	switch {
 	case instance == 0 || instance != revision+1:
 		return refuse("revision %d does not follow %d", instance, revision)
@@ -60,7 +61,7 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 		return refuse("has a different ring %d", l.Version())
 	case !l.IsMember(m.self):
 		return refuse("is not a member of ring %d", l.Version())
-	case m.config.OutOfService():
+	case m.config.OutOfService() && !mayLiftFence:
 		return refuse("is fenced or superseded")
 	case name == failoverRegister:
 		// Even a member that may have lost promises participates, because it cannot regain its vote

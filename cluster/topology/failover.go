@@ -74,7 +74,7 @@ func (m *Manager) planFailover(ctx context.Context, c api.RingChange) (*api.Ring
 // It also asks those that gossip considers dead, because this node's view may be outdated.
 func (m *Manager) probeEpoch(ctx context.Context, v *view, ids []ring.NodeID) *planner {
 	s := &planner{view: v, probeReports: m.fetchProgressReports(ctx, ids)}
-	maps.DeleteFunc(s.probeReports, func(_ ring.NodeID, r progressReport) bool { return r.Epoch < v.layout.Epoch() })
+	maps.DeleteFunc(s.probeReports, func(_ ring.NodeID, r progressReport) bool { return r.Ring != 0 && r.Epoch < v.layout.Epoch() })
 	return s
 }
 
@@ -189,6 +189,9 @@ func (s *planner) failoverObstacles(f *failover) (reasons []string) {
 	for _, member := range f.survivors {
 		if r := s.probeReports[member.ID]; r.Epoch != s.layout.Epoch() || r.Revision != s.layout.Revision() {
 			reasons = append(reasons, fmt.Sprintf("%s has a different ring revision from this node: try again in a moment", member.Name))
+		}
+		if s.probeReports[member.ID].OutOfService {
+			reasons = append(reasons, s.describeOutOfService(member.ID))
 		}
 		// Paxos may have to choose the earlier failover instead of this one.
 		earlier := s.probeReports[member.ID].FailoverSurvivors
@@ -446,7 +449,7 @@ func (m *Manager) finishInterruptedFailover(ctx context.Context, state *loopStat
 			if r.Revision > l.Revision() {
 				return // gossip will deliver the newer layout
 			}
-			if r.Revision == l.Revision() && r.FailoverHash == next.Hash() {
+			if r.Revision == l.Revision() && r.FailoverHash == next.Hash() && !r.OutOfService {
 				votes++
 			}
 		}

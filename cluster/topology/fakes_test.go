@@ -312,6 +312,10 @@ func (p *process) Self() ring.NodeID { return p.h.node.ID }
 
 func (p *process) WasInRing() bool { return false }
 
+func (p *process) FencedBy() ring.Epoch { return 0 }
+
+func (p *process) IsFencedFrom(ring.NodeID) bool { return false }
+
 func (p *process) Layout() *ring.Layout {
 	p.h.w.mu.Lock()
 	defer p.h.w.mu.Unlock()

@@ -24,7 +24,7 @@ func TestGoldenSamples(t *testing.T) {
 			Progress:          Progress{Acked: 1, Synced: 2, Reached: 3, Retired: 4},
 			TransferStatus:    TransferStatus{Ring: 1, Groups: 2, Left: 3, Bytes: 4, Rate: 5, Leftovers: 6, Kept: 7, Error: "error"},
 			AbsentS:           map[ring.NodeID]float64{"n": 8},
-			FailoverSurvivors: []string{"us"}, FailoverChange: "change", FailoverHash: 9, WasInRing: true, OutOfService: true,
+			FailoverSurvivors: []string{"us"}, FailoverChange: "change", FailoverHash: 9, WasInRing: true, OutOfService: true, FencedBy: 10,
 		}),
 		golden.JSON("stop risks request", stopRisksRequest{Node: "n"}),
 		golden.JSON("stop risks", stopRisksResponse{Risks: []string{"risk"}}),

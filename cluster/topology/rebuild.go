@@ -29,6 +29,7 @@ type rebuild struct {
 	regions    []ring.Region // the regions that may have members afterwards, with their roles
 	members    []ring.Member // the survivors and the new nodes
 	unreplaced []ring.Member // the dead members whose place no new node takes
+	fencedBy   ring.Epoch    // see planner.fencedBy
 }
 
 // firstLayout returns the first layout of the rebuild. If both sides of a network partition are
@@ -36,7 +37,7 @@ type rebuild struct {
 func (r *rebuild) firstLayout(now time.Time) (*ring.Layout, error) {
 	firstSurvivor := slices.IndexFunc(r.from.Members(), func(m ring.Member) bool { return r.includes(m.ID) })
 	order := epochOrderAt(now)/ring.MaxMembers*ring.MaxMembers + uint64(firstSurvivor)
-	next, err := r.from.Rebuild(r.members, order)
+	next, err := r.from.Rebuild(r.members, r.fencedBy, order)
 	if err != nil {
 		return nil, newError(Conflict, "cannot build the new ring").withCause(err)
 	}
@@ -104,12 +105,15 @@ func (m *Manager) planRebuild(ctx context.Context, c api.RingChange) (*api.RingP
 	if err != nil {
 		return nil, nil, err
 	}
-	if m.config.OutOfService() {
+	if m.config.OutOfService() && m.config.Membership.FencedBy() == 0 {
 		return nil, nil, errOutOfService()
 	}
 
 	var ids []ring.NodeID
 	for _, n := range v.nodes {
+		if n.Alive && m.config.Membership.IsFencedFrom(n.ID) {
+			return nil, nil, newError(Conflict, "this node is fenced, and %s still runs in the cluster that has excluded it: see GET /v1/cluster/health there, and only if that cluster cannot be recovered, stop all its nodes and try again", v.name(n.ID))
+		}
 		if n.Alive || v.inLayout(n.ID) {
 			ids = append(ids, n.ID)
 		}
@@ -133,6 +137,14 @@ func (m *Manager) planRebuild(ctx context.Context, c api.RingChange) (*api.RingP
 	return p, r, nil
 }
 
+// fencedBy returns the newest epoch that has fenced a responding node, or 0.
+func (s *planner) fencedBy() (epoch ring.Epoch) {
+	for _, report := range s.probeReports {
+		epoch = max(epoch, report.FencedBy)
+	}
+	return epoch
+}
+
 // checkRebuildApplies returns an error if the ring needs no rebuild, or has nothing to rebuild from.
 func (s *planner) checkRebuildApplies() error {
 	responding := 0
@@ -148,6 +160,8 @@ func (s *planner) checkRebuildApplies() error {
 	switch {
 	case responding == 0:
 		return newError(Conflict, "no %s responds, and a rebuild needs one: bring one back%s", voterNoun(s.layout), cmp.Or(s.failoverAdvice(), restoreAdvice))
+	case s.fencedBy() != 0:
+		return nil // even a majority cannot continue in this epoch
 	case s.layout.IsRebuild() && !anyMissing:
 		return newError(Conflict, "a rebuild is already in progress: follow it with GET /v1/cluster/health")
 	case s.layout.IsRebuild() || 2*responding <= voters:
@@ -161,7 +175,7 @@ func (s *planner) checkRebuildApplies() error {
 // chooseRebuiltMembers keeps the members and the joining nodes that respond, and replaces the other
 // members: first by new nodes with their names, then by joining nodes, then by any that ask to join.
 func (s *planner) chooseRebuiltMembers() *rebuild {
-	r := &rebuild{from: s.layout, regions: s.layout.Regions()}
+	r := &rebuild{from: s.layout, regions: s.layout.Regions(), fencedBy: s.fencedBy()}
 	if s.layout.IsForcedFailover() { // unlike other changes, it cannot be abandoned
 		r.regions = s.layout.PendingRegions()
 	}
@@ -200,10 +214,11 @@ func (s *planner) rebuildObstacles(r *rebuild) (reasons []string) {
 	for _, n := range s.nodes {
 		report := s.probeReports[n.ID]
 		isCurrent := report.Epoch == s.layout.Epoch() && report.Revision == s.layout.Revision()
+		awaitsRing := report.Ring == 0 && r.fencedBy != 0 // a new node does not follow a fenced ring
 		switch {
 		case s.inLayout(n.ID) && n.Alive && !s.responded(n.ID):
 			reasons = append(reasons, fmt.Sprintf("%s does not respond, but is not known to be dead yet: try again in a few seconds", s.name(n.ID)))
-		case r.includes(n.ID) && !isCurrent:
+		case r.includes(n.ID) && !isCurrent && !awaitsRing:
 			reasons = append(reasons, fmt.Sprintf("%s has a different ring revision from this node: try again in a moment", s.name(n.ID)))
 		}
 	}
@@ -236,12 +251,12 @@ func (s *planner) mayHoldData(id ring.NodeID) bool {
 }
 
 // signsOfNewerRing lists the evidence that the cluster has continued without this node. A rebuild from
-// its outdated ring would fence that cluster.
+// its outdated ring would fence that cluster. Only a fenced node may do that, once it sees none of it alive.
 func (s *planner) signsOfNewerRing() (signs []string) {
 	for _, n := range s.nodes {
 		switch {
-		case s.probeReports[n.ID].OutOfService:
-			signs = append(signs, fmt.Sprintf("%s is fenced or its ring is superseded, so the cluster has continued elsewhere: reconnect this node to it, or stop %[1]s if that cluster is permanently lost", s.name(n.ID)))
+		case s.probeReports[n.ID].OutOfService && s.probeReports[s.self].FencedBy == 0:
+			signs = append(signs, s.describeOutOfService(n.ID))
 		case n.Alive && n.Ring > s.layout.Version():
 			signs = append(signs, fmt.Sprintf("%s has a newer ring, so the cluster may have continued without this node: send the request to %[1]s, or check that this node can reach its replica port", s.name(n.ID)))
 		}

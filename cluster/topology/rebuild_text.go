@@ -75,12 +75,19 @@ func (s *planner) adviceWithMajority() string {
 	return fmt.Sprintf("bring %s back, or %s and send %s", joinNames(names), startEmptyAdvice(names), replaceAllRequest(replacements))
 }
 
+func (s *planner) describeOutOfService(id ring.NodeID) string {
+	return fmt.Sprintf("%s is fenced or its ring is superseded, so the cluster has continued elsewhere: reconnect this node to it, or if that cluster is permanently lost, stop %[1]s or follow GET /readyz there", s.name(id))
+}
+
 // describeRebuildRisk describes what a rebuild may lose, the worst first.
 func (s *planner) describeRebuildRisk(next *ring.Layout) []string {
 	lost := joinNames(s.names(next.LostMembers()))
 	risks := s.describeLostBuckets(next)
 	if recovering := s.recoveringSurvivors(next); len(recovering) > 0 {
 		risks = append(risks, fmt.Sprintf("%s still recovering from a loss of data, so writes and deletes of any age may be lost", namesWithIsOrAre(recovering)))
+	}
+	if s.fencedBy() != 0 {
+		risks = slices.Insert(risks, 0, "an earlier rebuild or forced failover has fenced these survivors: all writes, deletes and changes of users in the cluster that continued without them are lost, and its nodes are fenced if they return")
 	}
 	if len(risks) == 0 {
 		risks = append(risks, "every partition has a surviving replica")

@@ -28,6 +28,7 @@ func (m *Manager) ownReport() progressReport {
 		DiskSize:       m.config.Data.DiskSize(),
 		WasInRing:      m.config.Membership.WasInRing(),
 		OutOfService:   m.config.OutOfService(),
+		FencedBy:       m.config.Membership.FencedBy(),
 		AutoRemoveS:    m.config.AutoRemove.Seconds(),
 	}
 	l := m.config.Membership.Layout()

@@ -28,6 +28,8 @@ type progressReport struct {
 	WasInRing bool `json:"was_in_ring,omitempty"`
 	// OutOfService is its Config.OutOfService.
 	OutOfService bool `json:"out_of_service,omitempty"`
+	// FencedBy is its Membership.FencedBy.
+	FencedBy ring.Epoch `json:"fenced_by,omitempty"`
 
 	// AutoRemoveS is its Config.AutoRemove in seconds; negative if that is turned off.
 	AutoRemoveS float64 `json:"auto_remove_s"`
