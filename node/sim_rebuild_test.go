@@ -534,3 +534,45 @@ func TestForcedFailoverRefusesFencedSurvivor(t *testing.T) {
 		assert.Contains(t, a.wantRingResponse("n2", `{"promote":"eu","force":true}`, http.StatusConflict), "n1 is fenced")
 	})
 }
+
+// The lost members know only the address of the survivor, which is down when they return.
+func TestLostAddressesAsSeedsFenceWithoutTheSurvivor(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"cluster 3 spare=2"}, func(t *testing.T, a *apiTest) {
+		a.do("crash n2 n3", "wait 25s", "start n4 n5", "wait 10s")
+		assert.Contains(t, riskText(a.previewRebuild("n1")), "add the new addresses to --join (RONDO_JOIN) and keep the lost ones")
+		a.wantRingResponse("n1", rebuildRequest, http.StatusAccepted)
+		a.do("until stable n1", "wait 1m")
+
+		a.do("drain n1 n4 n5", "start n4 n5", "wait 1m") // their seeds are all five addresses
+		a.do("joinless n2", "joinless n3", "start n2 n3", "wait 25s")
+		a.http.CloseIdleConnections()
+		a.wantFenced("n2", "n3")
+	})
+}
+
+// Another backup runs between the rebuild and the restore.
+func TestRestoreAfterRebuildByFollowingTheAdvice(t *testing.T) {
+	race.SkipSlow(t)
+	withJobs(t, nil, func(t *testing.T, j *jobTest) {
+		j.createBucket("single", `{"n":1}`)
+		j.wantKeysOK("n1", http.MethodPut, "kv/single/k%d", "1")
+		beforeLoss := j.makeBackup()
+		j.ok("n1", http.MethodDelete, "kv/single/k0", "")
+		countKeys := func() int {
+			return len(decodeResponse[api.Page[api.Object]](t, j.ok("n1", http.MethodGet, "kv/single?values=true", "")).Keys)
+		}
+
+		const advice = "the last backup from before the loss.*keys deleted since .* return"
+		j.loseVolumes("n2 n3")
+		assert.Regexp(t, advice, j.previewRebuild("n1").Risk[0])
+		j.rebuild("n1")
+		j.makeBackup()
+		assert.Regexp(t, advice, j.ok("n1", http.MethodGet, "events", "").Body)
+
+		j.run(restoreLatest, "", api.JobSucceeded)
+		assert.Less(t, countKeys(), 19)
+		j.run("backups/"+beforeLoss+"/restore", "", api.JobSucceeded)
+		assert.Equal(t, 20, countKeys(), "including the deleted key")
+	})
+}

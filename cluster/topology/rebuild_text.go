@@ -96,7 +96,7 @@ func (s *planner) describeRebuildRisk(next *ring.Layout) []string {
 		fmt.Sprintf("writes and deletes that reached only %s are lost, even if a quorum acknowledged them: those of the last moments, and any that a survivor missed while it was down or cut off", lost),
 		"linearizable keys may return to an earlier value, so a lock may be granted again, and a request with an Idempotency-Key applied again",
 		"changes of users and buckets that have not reached a survivor are lost: removed users, old passwords and dropped buckets come back, and new ones are gone",
-		"a lost member that returns with its data is fenced as soon as it reaches the cluster, and writes that it accepts until then are lost",
+		"a lost member that returns with its data is fenced as soon as it reaches the cluster, and writes that it accepts until then are lost: on every node, add the new addresses to --join (RONDO_JOIN) and keep the lost ones, so that the cluster finds it",
 		"a network partition looks the same from here: if the cluster still runs elsewhere, all of it may be fenced on contact, even if it has replaced the survivors or was rebuilt earlier, so make sure that it does not",
 	)
 
@@ -131,7 +131,7 @@ func (s *planner) describeLostBuckets(next *ring.Layout) (losses []string) {
 			continue
 		}
 		percent := max(1, 100*lost/next.Partitions())
-		losses = append(losses, fmt.Sprintf("about %d %% of the keys in buckets with n=%d (%s) are lost, however old, because no replica of %d of the %d partitions survives", percent, n, buckets, lost, next.Partitions()))
+		losses = append(losses, fmt.Sprintf("about %d %% of the keys in buckets with n=%d (%s) are lost, however old, because no replica of %d of the %d partitions survives: afterward, restore these buckets from the last backup from before the loss, which may not be the latest one; keys deleted since that backup return", percent, n, buckets, lost, next.Partitions()))
 	}
 	return losses
 }
