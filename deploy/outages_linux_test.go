@@ -150,7 +150,7 @@ func (d *drill) twoVolumesLost(t *testing.T, loseN3, startEmptyN3 func()) {
 	startEmptyN3()
 	d.waitForHealth(t, "n1", "Unavailable: .*POST /v1/cluster/ring.*rebuild")
 	preview := n1.run(t, d.outages.block(t, "Two volumes are lost", 0))
-	require.Regexp(t, `only n2 and n3 are lost.*"\ntrue$`, preview)
+	require.Regexp(t, `(?s)only n2 and n3 are lost.*"\ntrue$`, preview)
 	n1.run(t, d.outages.block(t, "Two volumes are lost", 1))
 	d.checkRecovered(t)
 }

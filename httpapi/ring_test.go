@@ -90,7 +90,7 @@ func TestRingErrors(t *testing.T) {
 	url, _, r := serveRing(t)
 	refused := &api.RingPlan{
 		Ring: 1, Refused: []string{"first", "second"}, Nodes: []api.PlanNode{},
-		Regions: []api.PlanRegion{}, Zones: []api.PlanZone{}, Unknown: []string{},
+		Regions: []api.PlanRegion{}, Zones: []api.PlanZone{}, Risk: []string{}, Unknown: []string{},
 	}
 	for _, c := range []struct {
 		err                    error
