@@ -539,13 +539,13 @@ func TestForcedFailoverRefusesFencedSurvivor(t *testing.T) {
 func TestLostAddressesAsSeedsFenceWithoutTheSurvivor(t *testing.T) {
 	race.SkipSlow(t)
 	withAPI(t, []string{"cluster 3 spare=2"}, func(t *testing.T, a *apiTest) {
-		a.do("crash n2 n3", "wait 25s", "start n4 n5", "wait 10s")
+		a.do("joinless n2 n3", "crash n2 n3", "wait 25s", "start n4 n5", "wait 10s")
 		assert.Contains(t, riskText(a.previewRebuild("n1")), "add the new addresses to --join (RONDO_JOIN) and keep the lost ones")
 		a.wantRingResponse("n1", rebuildRequest, http.StatusAccepted)
 		a.do("until stable n1", "wait 1m")
 
 		a.do("drain n1 n4 n5", "start n4 n5", "wait 1m") // their seeds are all five addresses
-		a.do("joinless n2", "joinless n3", "start n2 n3", "wait 25s")
+		a.do("start n2 n3", "wait 25s")
 		a.http.CloseIdleConnections()
 		a.wantFenced("n2", "n3")
 	})
