@@ -373,6 +373,7 @@ func (in *instance) buildTopology() (err error) {
 		OutOfService: in.members.OutOfService,
 
 		AwaitEpochCheck: in.members.AwaitEpochCheck,
+		HasRingConflict: func() bool { return in.ringConflict() != nil },
 	}))
 	return err
 }

@@ -274,7 +274,7 @@ func (e *evaluation) summarize(ring *api.Ring) {
 		e.Status = Degraded
 		e.Message = fmt.Sprintf("Degraded: %s; %s continue; %s.", causes, working, e.describeNextFailure(atRisk))
 		needed := slices.DeleteFunc(slices.Clone(down), func(name string) bool { return !slices.Contains(e.awaited, name) })
-		if len(needed) > 0 {
+		if len(needed) > 0 && !e.hasConflict { // otherwise they may be serving in the other ring
 			e.Message += " Start or reconnect " + nameList(needed) + "; to replace a node that has lost its data, start an empty node with the same name."
 		}
 		if len(e.fullDisks) > 0 {
@@ -359,7 +359,7 @@ func (e *evaluation) describeRemedy(down []string) string {
 		return "first enlarge each full volume, or delete other files on it; " + e.majorityMessage
 	case isAboutMajority:
 		return e.majorityMessage
-	case e.regions.isAnyPrimaryUnreachable() && e.regions.failoverCandidate() == "":
+	case e.regions.isAnyPrimaryUnreachable() && (e.hasConflict || e.regions.failoverCandidate() == ""):
 		return cmp.Or(e.majorityMessage, "reconnect the region, and bring the other nodes back")
 	case e.regions.isAnyPrimaryUnreachable():
 		return fmt.Sprintf(`reconnect the region or, if it is permanently lost and not just cut off from this node, preview a forced failover with POST /v1/cluster/ring and the body {"promote":%q,"force":true,"dry_run":true}`, e.regions.failoverCandidate())

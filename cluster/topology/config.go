@@ -106,6 +106,9 @@ type Config struct {
 	// OutOfService reports whether this node is fenced, or its ring is superseded; nil means never.
 	OutOfService func() bool
 
+	// HasRingConflict reports whether another ring has the same cluster name; nil means never.
+	HasRingConflict func() bool
+
 	// Impairments lists those of this node, and those that it observes in others; nil means none. It must not
 	// block.
 	Impairments func() []api.Impairment

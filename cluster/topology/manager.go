@@ -125,6 +125,7 @@ func (m *Manager) SafetyViolations() uint64 { return m.safetyViolations.Load() }
 // snapshotView returns the cluster as this node sees it now.
 func (m *Manager) snapshotView() *view {
 	v := newView(m.self, m.config.Membership.Layout(), m.config.Membership.Nodes(), m.ownProgress())
+	v.hasRingConflict = m.config.HasRingConflict != nil && m.config.HasRingConflict()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v.applyReports(m.reports)

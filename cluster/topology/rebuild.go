@@ -232,6 +232,9 @@ func (s *planner) rebuildObstacles(r *rebuild) (reasons []string) {
 		if r.shortage(region.Name) == 0 {
 			continue
 		}
+		if s.hasRingConflict {
+			return append(reasons, "too few new nodes respond: "+conflictAdvice)
+		}
 		var names []string
 		for _, dead := range r.unreplaced {
 			if dead.Region == region.Name {
@@ -240,7 +243,7 @@ func (s *planner) rebuildObstacles(r *rebuild) (reasons []string) {
 		}
 		slices.Sort(names)
 		names = names[:min(len(names), r.shortage(region.Name))]
-		reasons = append(reasons, fmt.Sprintf("too few new nodes respond%s: %s, and try again", regionSuffix(s.layout, region.Name), startEmptyAdvice(names)))
+		reasons = append(reasons, fmt.Sprintf("too few new nodes respond%s: only if the data is permanently lost, %s, and try again", regionSuffix(s.layout, region.Name), startEmptyAdvice(names)))
 	}
 	return reasons
 }

@@ -12,6 +12,9 @@ import (
 // restoreAdvice is a suffix for messages, for a ring without any live voter.
 const restoreAdvice = "; if all their data is permanently lost, restore a backup into a new cluster"
 
+// conflictAdvice takes the place of any advice to give up nodes while another ring has the same cluster name.
+const conflictAdvice = "first resolve the ring conflict (see the warnings of GET /v1/cluster/health), because the missing nodes may be serving in the other ring"
+
 // MajorityMessage says that the ring has lost its majority and what to do, or that it is being rebuilt.
 // It returns "" if neither is the case.
 func (m *Manager) MajorityMessage() string {
@@ -32,6 +35,9 @@ func (m *Manager) MajorityMessage() string {
 
 // rebuildAdvice returns a suffix for messages that says how to rebuild the ring without its dead nodes.
 func (v *view) rebuildAdvice() string {
+	if v.hasRingConflict {
+		return "; " + conflictAdvice
+	}
 	if !slices.ContainsFunc(v.layout.Voters(), func(m ring.Member) bool { return v.node(m.ID).Alive }) {
 		return restoreAdvice
 	}
@@ -64,7 +70,7 @@ func (s *planner) adviceWithMajority() string {
 			names = append(names, member.Name)
 		}
 	}
-	if len(names) == 0 {
+	if len(names) == 0 || s.hasRingConflict {
 		return "see GET /v1/cluster/health"
 	}
 	slices.Sort(names)
@@ -72,7 +78,7 @@ func (s *planner) adviceWithMajority() string {
 	for _, name := range names {
 		replacements = append(replacements, api.Replacement{Old: name, New: name})
 	}
-	return fmt.Sprintf("bring %s back, or %s and send %s", joinNames(names), startEmptyAdvice(names), replaceAllRequest(replacements))
+	return fmt.Sprintf("bring %s back or, only if the data is permanently lost, %s and send %s", joinNames(names), startEmptyAdvice(names), replaceAllRequest(replacements))
 }
 
 func (s *planner) describeOutOfService(id ring.NodeID) string {

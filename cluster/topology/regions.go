@@ -120,6 +120,9 @@ func (v *view) failoverAdvice() string {
 	if len(gone) == 0 || !hasRegion(v.layout.Regions(), own) || slices.Contains(gone, own) {
 		return ""
 	}
+	if v.hasRingConflict {
+		return "; " + conflictAdvice
+	}
 	if !needsNoFailover(v.layout, gone) {
 		return fmt.Sprintf(`; if region %s is permanently gone, and not just cut off from this node, preview a failover with POST /v1/cluster/ring {"promote":%q,"force":true,"dry_run":true} (rondo region promote %[2]s --force)`, joinNames(gone), own)
 	}

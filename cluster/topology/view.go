@@ -14,6 +14,8 @@ type view struct {
 	self   ring.NodeID
 	layout *ring.Layout // nil if none is known
 	nodes  []Node       // sorted by id; includes all members, joining nodes and this node
+
+	hasRingConflict bool // see conflictAdvice
 }
 
 // newView combines the layout with the known nodes: it adds nodes that only the layout names, and
