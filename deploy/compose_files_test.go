@@ -32,6 +32,8 @@ func TestComposeHidesItsVariablesFromNodes(t *testing.T) {
 	variables := regexp.MustCompile(`\$\{(\w+):?-`).FindAllStringSubmatch(text, -1)
 	require.NotEmpty(t, variables)
 	for _, variable := range variables {
-		assert.Contains(t, text, " "+variable[1]+`: ""`)
+		if variable[1] != "RONDO_FOUNDERS" { // a setting of the nodes
+			assert.Contains(t, text, " "+variable[1]+`: ""`)
+		}
 	}
 }

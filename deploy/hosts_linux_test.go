@@ -55,6 +55,7 @@ func TestOneNodePerHost(t *testing.T) {
 		for i, name := range founders {
 			c.startOnNewHost(t, name, i+1)
 		}
+		c.formCluster(t)
 	})
 
 	assert.Empty(t, page.unused(), "commands that this test does not run")
@@ -94,6 +95,7 @@ func TestOutagesOnOneMachine(t *testing.T) {
 		n1.run(t, d.routine.section(t, "Copy the backups off the machine"))
 		n1.powerOff(t)
 		newMachine().run(t, "cp "+n1.home+"/rondo-*.tar ~\n"+d.routine.section(t, "Copy the backups to a new machine"))
+		d.nodes["n1"].run(t, d.routine.block(t, "Restore the whole cluster", 0))
 	})
 }
 
@@ -137,6 +139,7 @@ func (c *threeHosts) setUp(t *testing.T) {
 	c.start(t, "n1", n1.address())
 	c.startOnNewHost(t, "n2", 2)
 	c.startOnNewHost(t, "n3", 3)
+	c.formCluster(t)
 
 	c.login = c.page.section(t, "Log in")
 	require.Contains(t, n1.run(t, c.page.section(t, "Check the cluster and the backups")), `"state":"succeeded"`)
@@ -186,6 +189,18 @@ func (c *threeHosts) startOnNewHost(t *testing.T, name string, hostNumber int) {
 	n := c.addNode(t, name, hostNumber)
 	n.run(t, "cp "+c.secrets+" ~")
 	c.start(t, name, n.address())
+}
+
+// formCluster checks that empty nodes wait for this step, and that no container keeps the founders.
+func (c *threeHosts) formCluster(t *testing.T) {
+	for _, name := range founders {
+		c.nodes[name].waitForOutput(t, "! docker compose exec -T node rondo health --ready 2>&1 < /dev/null", "has no --founders")
+		c.nodes[name].run(t, c.page.block(t, "Form the cluster", 0))
+	}
+	for _, name := range founders {
+		c.nodes[name].run(t, c.page.block(t, "Form the cluster", 1))
+		assert.NotContains(t, c.nodes[name].run(t, printEnvironments), "RONDO_FOUNDERS=n")
+	}
 }
 
 func (c *threeHosts) addApplication(t *testing.T) {

@@ -171,14 +171,15 @@ func (d *drill) passwordLost(t *testing.T) {
 	d.checkRecovered(t)
 }
 
-// everythingLost makes a backup, and restores it after replaceHosts.
+// everythingLost makes a backup, and restores it after replaceHosts has formed an empty cluster.
 func (d *drill) everythingLost(t *testing.T, replaceHosts func()) {
 	printDetail(t, "Everything is lost")
 	backedUp := time.Now()
 	require.Contains(t, d.nodes["n1"].run(t, "api '/v1/backups?wait=2m' -X POST"), `"state":"succeeded"`)
 	replaceHosts()
 	d.writes.allowLoss(backedUp, time.Now())
-	out := d.nodes["n1"].run(t, d.routine.section(t, "Restore the whole cluster"))
+	const restore = "Restore the whole cluster"
+	out := d.nodes["n1"].run(t, d.routine.block(t, restore, 1)+d.routine.block(t, restore, 2))
 	require.Regexp(t, `(?s)"state":"succeeded".*\["tea"\].*"state":"succeeded"`, out)
 	d.checkRecovered(t)
 }

@@ -36,6 +36,7 @@ func TestRunbook(t *testing.T) {
 	r := newRunbook(t)
 
 	r.follow(t, "Start a secured cluster")
+	assert.NotContains(t, r.shell(t, printEnvironments), "RONDO_FOUNDERS=n")
 	assert.NotRegexp(t, "level=ERROR|did you mean|world-readable", r.shell(t, "docker compose logs"))
 	assert.Equal(t, "401", r.shell(t, "curl -s --cacert .secrets/ca.pem -o /dev/null -w '%{http_code}' https://localhost:7060/v1/cluster"))
 	r.login = r.follow(t, "Log in")
@@ -91,6 +92,7 @@ func TestRunbook(t *testing.T) {
 	r.shell(t, "docker volume rm rondo_backups; rm -r .env .secrets") // fails unless "down -v" has kept the volume
 	r.follow(t, "Copy the backups to a new machine")
 	r.follow(t, "Restore the whole cluster")
+	assert.NotContains(t, r.shell(t, printEnvironments), "RONDO_FOUNDERS=n")
 	shop.checkOrders(t, orders) // with the CA and the password of the old cluster
 	assert.Empty(t, r.sections, "sections that this test does not run")
 }
@@ -116,6 +118,9 @@ func (r *runbook) checkNewBundle(t *testing.T) {
 	assert.Contains(t, r.shell(t, "api /v1/backups --retry 10 --retry-all-errors"), `"carts"`)
 	r.shell(t, "api '/v1/backups?wait=2m' -X POST")
 }
+
+// printEnvironments prints the variables with which Docker would restart the containers.
+const printEnvironments = "docker inspect -f '{{.Config.Env}}' $(docker compose ps -q)"
 
 // outagesHeading begins the second half of the runbook, which TestOneNodePerHost runs.
 const outagesHeading = "\n## Something is broken\n"

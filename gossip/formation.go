@@ -370,7 +370,7 @@ func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason 
 
 // notFounderReason says what a new node that is not a founder waits for.
 func (lm *layoutManager) notFounderReason() string {
-	role := "this node has no --founders (RONDO_FOUNDERS), so it only joins an existing cluster. For a new cluster, name its first nodes with --founders"
+	role := "this node has no --founders (RONDO_FOUNDERS), so it only joins an existing cluster. If any node still has its data, start that node. Only for a new cluster, or to restore a backup after the loss of all nodes, start the first nodes once with their names in --founders"
 	if len(lm.config.Founders) > 0 {
 		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster. If it is meant to be a founder, correct --name (RONDO_NAME) or --founders (RONDO_FOUNDERS)", lm.config.Name, formatList(lm.config.Founders))
 	}

@@ -12,6 +12,8 @@ services:
     environment:
       COMPOSE_PROFILES: ""
       RONDO_IMAGE: ""
+      # Set only for the command that forms the cluster, so that empty volumes never form another.
+      RONDO_FOUNDERS: ${RONDO_FOUNDERS:-}
     healthcheck:
       test: ["CMD", "rondo", "health", "--ready"]
       interval: 2s
