@@ -84,6 +84,7 @@ const (
 	WarningBackup           = "backup"            // backups are failing, suspended, damaged or lost
 	WarningBackupLocation   = "backup_location"   // a node cannot read the location, or misses a backup there
 	WarningClocksDisagree   = "clocks_disagree"   // no majority of the members agrees on the time
+	WarningFormerMember     = "former_member"     // a replaced or fenced node is running
 	WarningJournalDeleted   = "journal_deleted"   // a file of a node's database was deleted within the last hour
 	WarningPeerPortBlocked  = "peer_port_blocked" // a node is alive in gossip, but accepts no connections
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user

@@ -120,8 +120,24 @@ func (t *nodeTable) hasNameClashWithDeadMember(l *ring.Layout) bool {
 	})
 }
 
+// Replaced reports whether this node was a member, and another node has its name in the ring now. It
+// never blocks.
+func (m *Membership) Replaced() bool {
+	return m.local.history.Load() == wasMember && m.IsNameTaken(m.config.Self, m.config.Name)
+}
+
+// IsNameTaken reports whether a node is outside the ring, in which another one has its name. It never blocks.
+func (m *Membership) IsNameTaken(id ring.NodeID, name string) bool {
+	l := m.layout()
+	hasName := func(member ring.Member) bool { return member.Name == name }
+	return l != nil && !isMemberOrJoining(l, id) && slices.ContainsFunc(l.AllMembers(), hasName)
+}
+
 // notMemberReason returns why this node is not in the ring that it knows, and what to do.
 func (m *Membership) notMemberReason(l *ring.Layout) string {
+	if m.Replaced() {
+		return "was replaced by another node with the same name: stop this node, and delete its data directory once the cluster is healthy"
+	}
 	if l.WasAutoRemoved(m.config.Self) {
 		return "was removed from the ring automatically while it was down: " + m.notJoinedReason()
 	}

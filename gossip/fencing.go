@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/rondodb/rondo/ring"
 )
@@ -35,6 +36,25 @@ func (m *Membership) FencedBy() ring.Epoch {
 func (m *Membership) IsFencedFrom(id ring.NodeID) bool {
 	n := m.table.currentView().nodes[id]
 	return m.Fenced() && n != nil && ring.Epoch(n.meta.Epoch) > m.layout().Epoch()
+}
+
+// fencedNode is the last contact with a node that a forced failover has excluded.
+type fencedNode struct {
+	name  string
+	metAt time.Time
+}
+
+// FencedNodes returns the names of the excluded nodes that were met within the last minute, by gossip address.
+func (m *Membership) FencedNodes() map[string]string {
+	m.table.mu.Lock()
+	defer m.table.mu.Unlock()
+	names := map[string]string{}
+	for addr, n := range m.table.fenced {
+		if time.Since(n.metAt) < time.Minute {
+			names[addr] = n.name
+		}
+	}
+	return names
 }
 
 func (s *ringState) isFenced() bool {

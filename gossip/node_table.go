@@ -27,6 +27,7 @@ type nodeTable struct {
 	mu             sync.Mutex             // guards the remaining fields
 	entries        map[ring.NodeID]*entry // all other known nodes
 	foreign        map[ring.NodeID]string // nodes of other rings, with the ids of those rings
+	fenced         map[string]fencedNode  // excluded nodes, by gossip address
 	peersDirty     bool                   // entries has changed since it was last saved
 	own            nodeMeta               // this node's metadata
 	ownAddr        string                 // this node's advertised gossip address
@@ -44,6 +45,7 @@ func newNodeTable(a *agent) *nodeTable {
 		changes:     pacing.NewSignal(),
 		entries:     map[ring.NodeID]*entry{},
 		foreign:     map[ring.NodeID]string{},
+		fenced:      map[string]fencedNode{},
 		openedAt:    time.Now(),
 		selfHasData: a.config.HasData,
 		own: nodeMeta{
@@ -232,6 +234,7 @@ func (t *nodeTable) admitNode(n *memberlist.Node, announced *nodeMeta) error {
 		t.recordForeignNode(n, announced)
 		return errOtherRing
 	}
+	delete(t.fenced, n.Address()) // the host has started again with an empty data directory
 	return nil
 }
 
@@ -252,6 +255,10 @@ func (t *nodeTable) isForeignNode(id ring.NodeID, announced *nodeMeta) bool {
 // recordExcludedNode records a node that a forced failover has excluded. The caller holds mu.
 func (t *nodeTable) recordExcludedNode(n *memberlist.Node, announced *nodeMeta) {
 	t.stats.Refused.Add(1)
+	if len(t.fenced) >= maxLogged {
+		clear(t.fenced)
+	}
+	t.fenced[n.Address()] = fencedNode{name: announced.Name, metAt: time.Now()}
 	if e := t.entries[ring.NodeID(n.Name)]; e != nil && e.meta.position() != announced.position() {
 		e.meta = *announced // it may have been accepted before it had this layout
 		t.rebuildView()

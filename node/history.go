@@ -123,6 +123,12 @@ func (in *instance) nodesToQuery() []rpc.Node {
 		id := ring.NodeID(other.ID)
 		nodes = append(nodes, rpc.Node{ID: id, Name: other.Name, Alive: in.members.Alive(id)})
 	}
+	for i := range nodes {
+		// A name means the ring's member, or the node that is about to replace it. A replaced node goes by its ID.
+		if n, known := in.members.Node(nodes[i].ID); known && !n.WantsToJoin && in.members.IsNameTaken(n.ID, n.Name) {
+			nodes[i].Name = string(n.ID)
+		}
+	}
 	return nodes
 }
 

@@ -22,7 +22,8 @@ const journalWarningPeriod = time.Hour
 const refusalWarningPeriod = time.Minute
 
 // ownWarnings lists the problems of this node itself. It must be cheap, and not block. A message says
-// what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset.
+// what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset,
+// unless the message names its node and needs no prefix.
 func (in *instance) ownWarnings() []api.Warning {
 	var warnings []api.Warning
 	if problem := in.jobs.AccessProblem(); problem != "" {
@@ -62,7 +63,19 @@ func (in *instance) ownWarnings() []api.Warning {
 	for _, message := range in.provisioner.Warnings() {
 		warnings = append(warnings, api.Warning{Code: api.WarningProvisioning, Message: message + "."})
 	}
+	if in.members.Replaced() {
+		warnings = append(warnings, formerMemberWarning(in.config.Name, in.members.GossipAddr(), "has been replaced, but is still running"))
+	}
+	for addr, name := range in.members.FencedNodes() {
+		warnings = append(warnings, formerMemberWarning(name, addr, "is fenced, but was running within the last minute"))
+	}
 	return warnings
+}
+
+// formerMemberWarning gives the node's address, because a healthy member may have the same name.
+func formerMemberWarning(name, addr, state string) api.Warning {
+	message := "The old " + name + " at " + addr + " " + state + ": keep clients away from it, and see GET /readyz on that node for what to do."
+	return api.Warning{Code: api.WarningFormerMember, Nodes: []string{name}, Message: message}
 }
 
 // peerPortBlockedAfter is how long a node must be unreachable before its peer port is blamed. Gossip has
@@ -115,6 +128,7 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningBackup:           0,
 		api.WarningBackupLocation:   0,
 		api.WarningClocksDisagree:   0,
+		api.WarningFormerMember:     0,
 		api.WarningJournalDeleted:   0,
 		api.WarningPeerPortBlocked:  0,
 		api.WarningProvisioning:     0,

@@ -22,6 +22,7 @@ type Report struct {
 	PeerPortBlocked []string `json:"peer_port_blocked,omitempty"`
 
 	// Warnings are about the node itself. They name no node, so that equal ones can be merged.
+	// The exception is api.WarningFormerMember, which is complete.
 	Warnings []api.Warning `json:"warnings,omitempty"`
 }
 
@@ -52,22 +53,26 @@ func isOutOfService(cluster *api.Cluster) bool {
 // mergeOwnWarnings combines the equal warnings of several nodes, and names those nodes.
 func mergeOwnWarnings(reports []Report) []api.Warning {
 	type problem struct{ code, message string }
+	var merged []api.Warning
 	affected := map[problem][]string{}
 	for _, report := range reports {
 		for _, warning := range report.Warnings {
+			if warning.Code == api.WarningFormerMember {
+				merged = append(merged, warning)
+				continue
+			}
 			p := problem{code: warning.Code, message: warning.Message}
 			affected[p] = append(affected[p], report.Node)
 		}
 	}
 
-	var merged []api.Warning
 	for p, nodes := range affected {
 		merged = append(merged, api.Warning{Code: p.code, Nodes: nodes, Message: "On " + nameList(nodes) + ": " + p.message})
 	}
 	slices.SortFunc(merged, func(a, b api.Warning) int {
 		return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.Message, b.Message))
 	})
-	return merged
+	return slices.CompactFunc(merged, func(a, b api.Warning) bool { return a.Message == b.Message })
 }
 
 // nameList lists nodes in a message, and abbreviates a long list.
