@@ -44,6 +44,9 @@ type Operation struct {
 	// IfMissing makes a restore lose against every write that the read in Context, which found no value,
 	// has not seen.
 	IfMissing bool
+	// SavedAt, unless zero, is when the backup began. IfMissing then does not apply to writes from before
+	// both this time and the key's deletion.
+	SavedAt time.Time
 	// IgnoreReadOnly lets the restore of an admin write in read-only mode.
 	IgnoreReadOnly bool
 }
@@ -68,10 +71,12 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			return decodeRestoredVersions(raw, &o.Restore)
 		case "if_missing":
 			return json.Unmarshal(raw, &o.IfMissing)
+		case "saved_at":
+			return json.Unmarshal(raw, &o.SavedAt)
 		case "ignore_read_only":
 			return json.Unmarshal(raw, &o.IgnoreReadOnly)
 		}
-		return unknownFieldError("get, put, patch, delete, restore, values, if_missing, ignore_read_only")
+		return unknownFieldError("get, put, patch, delete, restore, values, if_missing, saved_at, ignore_read_only")
 	})
 	if err != nil {
 		return err
@@ -84,6 +89,8 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 		return errors.New(`an operation has one of "get", "put", "patch", "delete" and "restore", with its key`)
 	case isRestore && (len(o.Restore) == 0 || fields.describesValue()):
 		return errors.New(`a "restore" has its versions in "values", each with its own "content_type" and "expires"`)
+	case !o.SavedAt.IsZero() && !o.IfMissing:
+		return errors.New(`"saved_at" needs "if_missing"`)
 	case isRestore:
 		return nil
 	case o.Restore != nil:
@@ -259,6 +266,9 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 	}
 	if o.IfMissing {
 		dst = append(dst, `,"if_missing":true`...)
+	}
+	if !o.SavedAt.IsZero() {
+		dst = AppendString(append(dst, `,"saved_at":`...), o.SavedAt.UTC().Format(time.RFC3339Nano))
 	}
 	if o.IgnoreReadOnly {
 		dst = append(dst, `,"ignore_read_only":true`...)

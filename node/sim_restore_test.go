@@ -119,6 +119,41 @@ func TestCopyLosesAgainstWritesBehindPartition(t *testing.T) {
 	})
 }
 
+func TestRestoreBeatsObsoleteWritesOfReturningNode(t *testing.T) {
+	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
+		a.prepareCopy()
+		write := func(node, method, body string, keys ...string) {
+			for _, bucket := range leaderlessBuckets {
+				for _, key := range keys {
+					a.ok(node, method, "kv/"+bucket+"/"+key, body)
+				}
+			}
+		}
+		keys := []string{"old-put", "old-delete", "new-put", "new-delete"}
+		write("n3", http.MethodPut, `{"v":"first"}`, keys...)
+		a.do("split n3 / n1 n2", "wait 15s")
+		write("n3", http.MethodPut, `{"v":"obsolete"}`, "old-put?w=1")
+		write("n3", http.MethodDelete, "", "old-delete?w=1")
+		write("n1", http.MethodPut, savedValue, keys...)
+		place := a.backUp()
+		write("n3", http.MethodPut, clientValue, "new-put?w=1")
+		write("n3", http.MethodDelete, "", "new-delete?w=1")
+		write("n1", http.MethodDelete, "", keys...)
+		a.rondo(shell.ExitOK, "restored 12 keys", "restore", place)
+
+		a.do("heal", "wait 2m")
+		for _, bucket := range leaderlessBuckets {
+			path := "kv/" + bucket + "/"
+			a.wantValue("n3", path+"old-put", savedValue)
+			a.wantValue("n3", path+"old-delete", savedValue)
+			a.wantValue("n3", path+"new-put", clientValue)
+			a.wantValue("n3", path+"new-delete", noValue)
+		}
+		assert.Len(t, a.ok("n3", http.MethodGet, "kv/lww/old-put", "").Values, 1)
+		assert.Len(t, a.ok("n3", http.MethodGet, "kv/siblings/old-put", "").Values, 2, "as without the restore")
+	})
+}
+
 func TestCopyKeepsValueThatFastClockHides(t *testing.T) {
 	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
 		a.prepareCopy("live", "expired")

@@ -62,7 +62,7 @@ func (o *Objects) isObsolete(key ring.Key, version vclock.Sibling, stored vclock
 	if stored.Clock.Contains(version.Dot) {
 		return true
 	}
-	wins := func(other vclock.Sibling) bool { return other.Time > version.Time && !vclock.IsWeak(other) }
+	wins := func(other vclock.Sibling) bool { return other.Time > version.Time && !other.IsWeakAgainst(version) }
 	if o.settings.LastWriteWins(key.Bucket) && slices.ContainsFunc(stored.Siblings, wins) {
 		return true
 	}
@@ -71,7 +71,7 @@ func (o *Objects) isObsolete(key ring.Key, version vclock.Sibling, stored vclock
 	}
 	mayBeDeleted := func(value vclock.Sibling) bool {
 		// A later version of a document may still have earlier fields.
-		return !value.IsDelete() && (value.Time <= version.Time || vclock.IsWeak(value) || stored.IsDocument())
+		return !value.IsDelete() && (value.Time <= version.Time || value.IsWeakAgainst(version) || stored.IsDocument())
 	}
 	return !slices.ContainsFunc(stored.Siblings, mayBeDeleted)
 }

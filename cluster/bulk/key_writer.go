@@ -26,6 +26,7 @@ type keyWriter struct {
 	reader   *targetReader  // writers that run concurrently should share it
 	bucket   string
 	settings api.Bucket // of that bucket
+	savedAt  time.Time  // when the backup began; zero for a copy
 	stats    *writeStats
 	terms    Terms
 	now      func() time.Time
@@ -183,6 +184,7 @@ func (w *keyWriter) newWrite(wanted *pendingKey, current *api.Object) api.Operat
 		wanted.firstContext = cmp.Or(wanted.firstContext, current.Context)
 		write.Context = wanted.firstContext
 		write.IfMissing = true
+		write.SavedAt = w.savedAt
 	case len(current.Values) == 0:
 		write.Context = client.NoContext
 	}

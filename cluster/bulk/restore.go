@@ -299,6 +299,7 @@ func (r *Restore) prepareBuckets(ctx context.Context) (map[string]*keyWriter, er
 
 		writer := r.engine.newKeyWriter(target, settings, &r.stats)
 		writer.reader = reader
+		writer.savedAt = r.backup.Began
 		writer.overwrite = r.options.Overwrite
 		writer.dryRun = r.options.DryRun
 		writer.noExpiry = r.options.NoExpiry

@@ -65,6 +65,7 @@ func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value,
 	}
 	value := request.RestoreValue(versions, revision)
 	value.Restore.IfMissing = op.IfMissing
+	value.Restore.SavedAt = uint64(max(0, op.SavedAt.Sub(time.Unix(0, 0)))) // unlike UnixNano, Sub cannot overflow
 	return value, nil
 }
 

@@ -109,6 +109,9 @@ type Restore struct {
 	// IfMissing makes the restore lose against every write that its context does not cover. That context
 	// is required, and is from a read that found no value.
 	IfMissing bool
+
+	// SavedAt is api.Operation.SavedAt in nanoseconds since 1970, or 0.
+	SavedAt uint64
 }
 
 // RestoreValue returns the value that writes all these versions of a key at once. They must be
@@ -152,7 +155,11 @@ func (r *Restore) check() *Error {
 // Wire encodes or decodes the restore as part of a forwarded write.
 func (r *Restore) Wire(c *wire.Codec) {
 	c.Uvarint(&r.Revision)
-	c.Bools(&r.IfMissing)
+	hasSavedAt := r.SavedAt != 0
+	c.Bools(&r.IfMissing, &hasSavedAt)
+	if hasSavedAt {
+		c.Uvarint(&r.SavedAt)
+	}
 	wire.List(c, &r.Older, 3, func(s *vclock.Sibling) {
 		c.Uvarint(&s.Expiry)
 		wire.Text(c, &s.ContentType)

@@ -100,6 +100,10 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 	if err != nil {
 		return vclock.Object{}, err
 	}
+	if !doc.Exists() && doc.ExpiredAt() == 0 {
+		// An older write can revive expired contents, whose counters would then add to the restored ones.
+		change.Floor = w.restoreFloor(replaced)
+	}
 	before := doc
 	if err := w.changeDocument(&doc, change, replaced.Clock); err != nil {
 		return vclock.Object{}, documentError(err)
@@ -115,6 +119,7 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 	}
 	sibling := vclock.Sibling{Time: timestamp, Expiry: expiry, ContentType: vclock.TypeDocument, Value: doc.Encode()}
 	sibling.Precedence = w.precedence(old, old.Clock)
+	sibling.SetFloor(change.Floor)
 	object, _ := old.Put(w.Actor, old.Clock, sibling)
 	if e := w.checkDocumentSize(before, doc, object); e != nil {
 		return vclock.Object{}, e

@@ -10,7 +10,7 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// A restore of a missing key must lose against every write that its read has not seen. If the
+// A restore of a missing key must lose against every newer write that its read has not seen. If the
 // coordinator knows such a write, it rejects the restore. For all others, the restored version is weak:
 // see vclock.Precedence.
 
@@ -96,6 +96,16 @@ func (w *Write) precedence(stored vclock.Object, replaced vclock.Clock) vclock.P
 		return vclock.BesideWeak
 	}
 	return vclock.Normal
+}
+
+// restoreFloor returns the floor of a weak version, and 0 for any other. Backups do not record when a
+// value was written, so the start of the backup stands in for that. The tombstone that the restore has
+// read limits it: a write after the delete wins, whatever clock or cluster the backup is from.
+func (w *Write) restoreFloor(read vclock.Context) uint64 {
+	if !w.Value.RestoresIfMissing() {
+		return 0
+	}
+	return min(w.Value.Restore.SavedAt, read.Time)
 }
 
 // withOverruled extends a clock by the overruled versions of an object. Every write replaces those, so

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -205,4 +206,85 @@ func TestDeleteOfFirstAttemptCoversRepeatedRestore(t *testing.T) {
 		remove.Context = new(first.Context())
 		assert.Empty(r, r.values(r.write(repeated, 2*time.Second, remove)))
 	})
+}
+
+// The offsets from restoreTime at which a key is backed up, and then deleted by mistake.
+const (
+	backupOffset  = -20 * time.Minute
+	mistakeOffset = -10 * time.Minute
+)
+
+func (r *restoreTest) restoreBackup(stored vclock.Object, began time.Duration, text string) vclock.Object {
+	w := restoreAfterReading(stored)
+	w.Value.Bytes = []byte(text)
+	w.Value.Restore.SavedAt = Nanos(restoreTime.Add(began))
+	return r.write(stored, 0, w)
+}
+
+// Unseen writes from before the backup act as if the key had never been deleted. Later ones act as they
+// do on a version without a floor. The order and the repetition of merges make no difference.
+func TestRestoreBeatsOnlyWritesBeforeItsBackup(t *testing.T) {
+	forEachLeaderlessType(t, func(r *restoreTest) {
+		expiring := putOf(`{"v":"expired"}`)
+		expiring.TTL = time.Second
+		writes := []Write{putOf(`{"v":2}`), putOf(`{"o":3,"v":{"x":1}}`), expiring, deletion()}
+		if r.kind == request.Merging {
+			writes = append(writes, patchOf(`{"n":{"$add":1},"o":{"a":{"$add":1}}}`), patchOf(`{"v":null}`))
+		}
+		first := r.write(vclock.Object{}, -2*time.Hour, putOf(`{"v":1}`))
+		saved := r.write(first, backupOffset-time.Second, putOf(savedDocument))
+		deleted := r.write(saved, mistakeOffset, deletion())
+		restored := r.restoreBackup(deleted, backupOffset, savedDocument)
+		offsets := []time.Duration{-time.Hour, backupOffset - time.Minute, backupOffset + 1, -time.Minute, time.Second}
+
+		rapid.Check(r.T, func(t *rapid.T) {
+			control := saved
+			replicas := []vclock.Object{restored, first}
+			var unseen vclock.Object
+			for _, offset := range rapid.SliceOfN(rapid.SampledFrom(offsets), 1, 3).Draw(t, "offsets") {
+				written := r.write(first, offset, rapid.SampledFrom(writes).Draw(t, "write"))
+				replicas = append(replicas, written)
+				unseen = r.merge(unseen, written)
+				if offset > backupOffset {
+					control = r.restore(deleted)
+				}
+			}
+			want := r.merge(restored, unseen)
+			require.Equal(t, r.values(r.merge(control, unseen)), r.values(want))
+
+			var merged vclock.Object
+			for _, replica := range rapid.Permutation(append(replicas, replicas...)).Draw(t, "order") {
+				merged = r.merge(merged, replica)
+			}
+			require.Equal(t, vclock.AppendObject(nil, want), vclock.AppendObject(nil, merged))
+		})
+	})
+}
+
+func TestBackupWithFastClockLosesAgainstWriteAfterDelete(t *testing.T) {
+	forEachLeaderlessType(t, func(r *restoreTest) {
+		deleted := r.write(vclock.Object{}, mistakeOffset, deletion())
+		unseen := r.write(vclock.Object{}, mistakeOffset+1, putOf(`{"v":1}`))
+		for name, stored := range map[string]vclock.Object{"same cluster": deleted, "new cluster": {}} {
+			restored := r.restoreBackup(stored, time.Hour, savedDocument)
+			assert.Equal(r, []string{`{"v":1}`}, r.values(r.merge(restored, unseen)), name)
+		}
+	})
+}
+
+func TestRestoredCounterDoesNotCountTwice(t *testing.T) {
+	r := &restoreTest{T: t, kind: request.Merging}
+	add := patchOf(`{"n":{"$add":5}}`)
+	add.TTL = 50 * time.Minute
+	first := r.write(vclock.Object{}, -time.Hour, add)
+	extension := patchOf(`{}`)
+	extension.Value.TTL = -1
+	unseen := r.write(first, -50*time.Minute, extension)
+	saved := r.write(first, -40*time.Minute, add)
+	deleted := r.write(saved, backupOffset+time.Second, deletion())
+
+	for name, stored := range map[string]vclock.Object{"expired": saved, "deleted": deleted} {
+		restored := r.restoreBackup(stored, backupOffset, `{"n":10}`)
+		assert.Equal(t, []string{`{"n":10}`}, r.values(r.merge(restored, unseen)), name)
+	}
 }

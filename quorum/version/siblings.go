@@ -37,6 +37,7 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 
 	sibling := vclock.Sibling{Time: timestamp, Tombstone: w.Value.Delete}
 	sibling.Precedence = w.precedence(stored, replaced.Clock)
+	sibling.SetFloor(w.restoreFloor(replaced))
 	if !w.Value.Delete {
 		sibling.ContentType = w.Value.ContentType
 		sibling.Value = w.Value.Bytes
@@ -83,6 +84,7 @@ func (w *Write) addRestoredSiblings(object vclock.Object, replaced vclock.Contex
 	for _, older := range slices.Backward(w.Value.OlderSiblings()) {
 		sibling := vclock.Sibling{Time: timestamp, Expiry: older.Expiry, ContentType: older.ContentType, Value: older.Value}
 		sibling.Precedence = w.precedence(object, replaced.Clock)
+		sibling.SetFloor(w.restoreFloor(replaced))
 		var dot vclock.Dot
 		object, dot = object.Put(w.Actor, replaced.Clock, sibling)
 		seen = seen.With(dot, timestamp)

@@ -27,14 +27,15 @@ type Version struct {
 	Time uint64 // hybrid timestamp, in nanoseconds since 1970
 
 	// Weak marks the assignments of a version with the precedence vclock.Weak. They lose against all
-	// concurrent changes, even after a patch has carried them into a normal version.
-	Weak bool
+	// concurrent changes later than Floor, even after a patch has carried them into a normal version.
+	Weak  bool
+	Floor uint64 // see vclock.Sibling.SetFloor; 0 unless Weak
 }
 
 // rank orders concurrent changes: the highest wins. It is never 0.
 func (v Version) rank() uint64 {
 	if v.Weak {
-		return 1
+		return max(1, v.Floor)
 	}
 	return v.Time
 }
@@ -160,7 +161,7 @@ func (f field) lastModified() uint64 {
 // hasAdditionToWeakValue reports whether a client has added to a field whose value is weak. Unless that
 // value is an integer, the addition was concurrent, and replaces it.
 func (f field) hasAdditionToWeakValue() bool {
-	return len(f.assignments) > 0 && f.assignments[0].Weak && f.lastAdditionTime() > 0
+	return len(f.assignments) > 0 && f.assignments[0].Weak && f.lastAdditionTime() > f.assignments[0].Floor
 }
 
 // isAssignedObject reports whether the winning assignment has made the field an object.

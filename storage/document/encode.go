@@ -119,16 +119,27 @@ func (p *expiredPart) wire(c *wire.Codec, t *versionTable) {
 // weakBit is set in the encoded time of a weak version. Timestamps never reach it.
 const weakBit = 1 << 63
 
+// floorMarker takes the place of the encoded time if a floor and that time follow. No version has the time 0.
+const floorMarker = weakBit
+
 func (v *Version) wire(c *wire.Codec) {
 	actor := uint64(v.Dot.Actor)
 	time := v.Time
 	if v.Weak {
 		time |= weakBit
 	}
+	if v.Floor != 0 {
+		time = floorMarker
+	}
 	c.Fixed64(&actor)
 	c.Uvarint(&v.Dot.Counter)
 	c.Fixed64(&time)
-	v.Time = time &^ weakBit
+	if time == floorMarker {
+		c.Fixed64(&v.Floor)
+		c.Fixed64(&v.Time)
+	} else {
+		v.Time = time &^ weakBit
+	}
 	v.Weak = time&weakBit != 0
 	v.Dot.Actor = vclock.Actor(actor)
 }

@@ -1,6 +1,7 @@
 package vclock
 
 import (
+	"encoding/binary"
 	"slices"
 	"time"
 )
@@ -27,16 +28,30 @@ const (
 // a restore could discard a whole document with one patch, however long afterward.
 const overlapWindow = uint64(time.Minute)
 
+// SetFloor exempts a weak version from losing against writes with timestamps up to floor, because the
+// restored value counts as newer than those. 0 means none.
+func (s *Sibling) SetFloor(floor uint64) {
+	if floor != 0 {
+		s.Metadata = binary.AppendUvarint(nil, floor)
+	}
+}
+
+// IsWeakAgainst reports whether s is weak, and the other version is later than its floor.
+func (s *Sibling) IsWeakAgainst(other Sibling) bool {
+	floor, _ := binary.Uvarint(s.Metadata) // 0 if there is none
+	return s.Precedence == Weak && other.Time > floor
+}
+
 // IsOverruled reports whether s is a weak version that has lost against one of its siblings.
 func (s *Sibling) IsOverruled(siblings []Sibling) bool {
 	if s.Precedence != Weak {
 		return false
 	}
 	return slices.ContainsFunc(siblings, func(other Sibling) bool {
-		switch other.Precedence {
-		case Weak:
+		switch {
+		case IsWeak(other), !s.IsWeakAgainst(other):
 			return false
-		case BesideWeak: // it is later than the weak versions that it has kept
+		case other.Precedence == BesideWeak: // it is later than the weak versions that it has kept
 			return other.Time <= s.Time
 		}
 		return other.IsDelete() || other.Time <= s.Time+overlapWindow
