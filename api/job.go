@@ -129,7 +129,7 @@ type RestoreRequest struct {
 	// AllowUnencrypted accepts an unencrypted backup although the nodes encrypt theirs. It applies only to jobs.
 	AllowUnencrypted bool `json:"allow_unencrypted,omitempty"`
 	DryRun           bool `json:"dry_run,omitempty"` // only count what would be restored
-	// NoExpiry restores the values without their expiry times, including those that have expired.
+	// NoExpiry, with Bucket, restores the values without their expiry times, including those that have expired.
 	NoExpiry bool `json:"no_expiry,omitempty"`
 }
 

@@ -191,10 +191,13 @@ func TestRestoreJobReportsSkippedKeys(t *testing.T) {
 
 		job := j.runRestore("{}")
 		assert.Equal(t, api.JobProgress{Keys: 4, TotalKeys: 4, Restored: 1, Skipped: 1, Unchanged: 1, Expired: 1}, job.Progress)
-		assert.Contains(t, strings.Join(job.Warnings, "\n"), `"no_expiry":true`)
+		assert.Contains(t, strings.Join(job.Warnings, "\n"), `"no_expiry":true with "bucket"`)
+		assert.Regexp(t, "will never expire.* affects bucket a", strings.Join(job.Warnings, "\n"))
 		j.rondo(shell.ExitOK, "restored 1, 1 already present, 1 with different values, 1 expired", "job", "wait", job.ID)
 
-		j.runRestore(`{"no_expiry":true}`)
+		assert.Equal(t, "invalid_argument", j.call("n1", http.MethodPost, restoreLatest, `{"no_expiry":true}`).Code)
+		j.rondo(shell.ExitUsage, "--no-expiry needs --bucket", "restore", "file:///backups", "--no-expiry")
+		j.runRestore(`{"no_expiry":true,"bucket":"a"}`)
 		assert.NotContains(t, j.ok("n1", http.MethodGet, "kv/a/expired", "").Body, "expires")
 	})
 }

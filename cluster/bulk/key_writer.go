@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -36,6 +37,8 @@ type keyWriter struct {
 	dryRun         bool // count the keys that would be written, but write nothing
 	ignoreReadOnly bool // write in read-only mode too
 	noExpiry       bool // write all versions, without their expiry times
+
+	sawExpired atomic.Bool // whether a key was left out because it has expired
 }
 
 // newKeyWriter returns a writer for a bucket with the given settings, which counts keys in stats.
@@ -84,6 +87,7 @@ func (w *keyWriter) writeMissing(ctx context.Context, objects []api.Object) erro
 			pending[object.Key] = &pendingKey{versions: versions}
 		case len(object.Values) > 0:
 			w.stats.expired.Add(1)
+			w.sawExpired.Store(true)
 		}
 	}
 

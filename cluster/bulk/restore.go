@@ -33,6 +33,9 @@ func (o *RestoreOptions) Validate(terms Terms) error {
 	if o.Bucket == "" && (o.As != "" || o.Prefix != "") {
 		return invalid(fmt.Errorf("%s and %s need %s", terms.As, terms.Prefix, terms.Bucket))
 	}
+	if o.Bucket == "" && o.NoExpiry {
+		return invalid(fmt.Errorf("%s needs %s, because it would also make locks and sessions permanent", terms.NoExpiry, terms.Bucket))
+	}
 	return nil
 }
 
@@ -202,9 +205,21 @@ func (r *Restore) restoreBuckets(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer r.warnOfExpiredKeys(writers)
 	return backup.ForEachParallel(ctx, RestoreConcurrency, r.reader.RangesOfBucket(r.options.Bucket), func(keyRange *backup.Range) error {
 		return r.restoreRange(ctx, keyRange, writers)
 	})
+}
+
+// warnOfExpiredKeys names the buckets last, because a job truncates a long warning.
+func (r *Restore) warnOfExpiredKeys(writers map[string]*keyWriter) {
+	buckets := slices.Sorted(maps.Keys(writers))
+	buckets = slices.DeleteFunc(buckets, func(name string) bool { return !writers[name].sawExpired.Load() })
+	if len(buckets) == 0 {
+		return
+	}
+	terms := r.engine.Terms
+	r.engine.warnf("skipped %s with expired values; %s with %s restores them, but the restored values will never expire, so do not use it for locks or sessions; this affects %s", humanize.Plural(r.Progress().Expired, "key"), terms.NoExpiry, terms.Bucket, describeBuckets(buckets))
 }
 
 // restoreRange writes the selected keys of one range. If a file of the range is damaged, it records

@@ -27,6 +27,7 @@ type Terms struct {
 	Bucket       string
 	As           string
 	Prefix       string
+	NoExpiry     string
 	KeepSettings string
 
 	// Options of exports and imports.
@@ -59,6 +60,7 @@ var APITerms = Terms{
 	Bucket:        `"bucket"`,
 	As:            `"as"`,
 	Prefix:        `"prefix"`,
+	NoExpiry:      `"no_expiry":true`,
 	KeepSettings:  `"keep_settings"`,
 	LocalReads:    "consistency=local",
 	Salvage:       "salvage=true",

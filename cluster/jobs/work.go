@@ -123,9 +123,6 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 	if done.Keys.Skipped > 0 {
 		r.warn(fmt.Sprintf(`skipped %s with different values; use "overwrite":true to revert them`, humanize.Plural(done.Keys.Skipped, "key")))
 	}
-	if done.Keys.Expired > 0 {
-		r.warn(fmt.Sprintf(`skipped %s with expired values; use "no_expiry":true to restore them`, humanize.Plural(done.Keys.Expired, "key")))
-	}
 	for _, name := range done.CreatedUsers {
 		r.manager.config.Logger.Info("job has restored a user", "job", r.job.ID, "user", name, "dry_run", options.DryRun)
 	}

@@ -370,7 +370,8 @@ function restoreForm(view) {
       ],
     ),
     checkbox(inputs, 'overwrite', 'Overwrite keys that now have a different value'),
-    checkbox(inputs, 'noExpiry', 'Restore without expiry times, including expired keys'),
+    inputs.bucket !== '' &&
+      checkbox(inputs, 'noExpiry', 'Restore expired keys too; no restored value will ever expire'),
     backup.users && checkbox(inputs, 'users', 'Create the users that the cluster lacks'),
     !backup.encrypted &&
       checkbox(inputs, 'trusted', 'Trust this unencrypted backup, even if the nodes encrypt theirs'),
@@ -385,8 +386,8 @@ function restoreForm(view) {
 /** The request for the form. Inputs that are hidden or empty are not sent. */
 function restoreRequest({ inputs }) {
   const { bucket, as, prefix, overwrite, noExpiry, users, trusted } = inputs
-  const scope = bucket ? { bucket, as: as || undefined, prefix: prefix || undefined } : {}
-  return { ...scope, overwrite, no_expiry: noExpiry, users, allow_unencrypted: trusted }
+  const scope = { bucket, as: as || undefined, prefix: prefix || undefined, no_expiry: noExpiry }
+  return { ...(bucket ? scope : {}), overwrite, users, allow_unencrypted: trusted }
 }
 
 async function sendRestore(view, request) {

@@ -33,6 +33,7 @@ var commandTerms = bulk.Terms{
 	Bucket:        "--bucket",
 	As:            "--as",
 	Prefix:        "--prefix",
+	NoExpiry:      "--no-expiry",
 	KeepSettings:  "--keep-settings",
 	LocalReads:    "--consistency local",
 	Salvage:       "--salvage",

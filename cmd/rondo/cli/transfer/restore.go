@@ -109,7 +109,7 @@ func addRestoreFlags(flags *pflag.FlagSet, options *api.RestoreRequest) {
 	flags.StringVar(&options.As, "as", "", "with --bucket: restore into the bucket `NEW` instead")
 	flags.StringVar(&options.Prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
 	flags.BoolVar(&options.Overwrite, "overwrite", false, "also revert keys that have changed since the backup")
-	flags.BoolVar(&options.NoExpiry, "no-expiry", false, "restore values without their expiry times, including those that have expired")
+	flags.BoolVar(&options.NoExpiry, "no-expiry", false, "with --bucket: restore expired values too; no restored value will ever expire")
 	flags.BoolVar(&options.KeepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "report what would be restored, without writing anything")
 	flags.BoolVar(&options.Users, "users", false, "also create the users in the backup that the cluster does not have; requires admin access")
@@ -173,9 +173,6 @@ func (r *restorer) summary(result bulk.RestoreResult, b *backup.Backup, took tim
 	text += fmt.Sprintf("%s %s, from the backup of %s, in %s\n", verb, describeWrites(result.Keys), b.Name(), shell.Duration(took))
 	if skipped := result.Keys.Skipped; skipped > 0 {
 		text += fmt.Sprintf("skipped %s with different values; use --overwrite to revert them\n", shell.Plural(skipped, "key"))
-	}
-	if result.Keys.Expired > 0 {
-		text += "use --no-expiry to restore the keys that have expired\n"
 	}
 	return text
 }
