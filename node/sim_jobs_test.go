@@ -389,6 +389,9 @@ func TestJobsOfNewClusterKeepOldBackups(t *testing.T) {
 		})
 		j.sleepIntoNextMinute()
 		assert.Contains(t, j.backupMessage(), notOwner)
+		const advice = `restore first with POST /v1/backups/ID/restore.*{"force":true}`
+		assert.Regexp(t, advice, j.backupMessage())
+		assert.Regexp(t, advice, j.run("backups", "", api.JobFailed).Error)
 
 		j.run(restoreLatest, "", api.JobSucceeded)
 		j.sleepIntoNextMinute()

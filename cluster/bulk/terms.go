@@ -7,6 +7,7 @@ type Terms struct {
 	Repeat        string // followed by "again" or "to continue"
 	Status        string // shows the nodes and the last backup
 	ListBackups   string
+	RestoreBackup string
 	DeleteBackup  string
 	ReleaseBackup string // ends the protection of a kept backup
 	ForceBackup   string // takes a location over
@@ -42,6 +43,7 @@ var APITerms = Terms{
 	Repeat:        "send the same request",
 	Status:        "GET /v1/cluster",
 	ListBackups:   "GET /v1/backups",
+	RestoreBackup: "POST /v1/backups/ID/restore",
 	DeleteBackup:  "DELETE /v1/backups/ID",
 	ReleaseBackup: `PATCH /v1/backups/ID and the body {"keep_until":null}`,
 	ForceBackup:   `POST /v1/backups and the body {"force":true}`,
@@ -73,7 +75,7 @@ func (t Terms) nodesDownAdvice() string { return t.Status + " shows which nodes 
 
 // TakeoverAdvice says what to do if a backup fails with backup.ErrNotOwner.
 func (t Terms) TakeoverAdvice() string {
-	return "choose another location or, if this cluster has all the data and should be the one that backs up here, take the location over with " + t.ForceBackup
+	return "if this cluster is empty or lacks data, restore first with " + t.RestoreBackup + "; then choose another location or, if this cluster should be the one that backs up here, take the location over with " + t.ForceBackup
 }
 
 // unreadableAdvice says what to do about store.ErrUnreadable.

@@ -15,6 +15,7 @@ var commandTerms = bulk.Terms{
 	Repeat:        "run the same command",
 	Status:        "rondo status",
 	ListBackups:   "rondo backup list",
+	RestoreBackup: "rondo restore",
 	DeleteBackup:  "rondo backup delete",
 	ReleaseBackup: "rondo backup keep --release",
 	ForceBackup:   "--force",
