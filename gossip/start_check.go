@@ -98,7 +98,7 @@ func (c *startCheck) run() {
 
 	deadline := time.Now().Add(startCheckTimeout)
 	responses := epochResponses{}
-	for !c.local.isFenced() {
+	for {
 		silent := c.askOtherRegions(ctx, responses)
 		isCurrent := c.hasHeardFromMembers(isRestart) && len(c.layouts.nodesWithNewerLayout()) == 0
 		if len(silent) == 0 && isCurrent {
@@ -159,7 +159,7 @@ func (c *startCheck) hasHeardFromMembers(needsStamps bool) bool {
 // yet. It returns the regions whose proof is missing.
 func (c *startCheck) askOtherRegions(ctx context.Context, responses epochResponses) (silent []string) {
 	l := c.layout()
-	if len(l.Regions()) == 1 {
+	if !c.isAskingRegions() {
 		return nil
 	}
 	own := c.config.Region

@@ -112,7 +112,9 @@ func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.
 	select {
 	case <-in.formed:
 	default:
-		list.add(api.CauseStarting, gossip.StartCheckReason, api.AffectsClients)
+		if !in.OutOfService() { // that reason matters more
+			list.add(api.CauseStarting, gossip.StartCheckReason, api.AffectsClients)
+		}
 	}
 
 	ok, why := in.members.Membership.Ready()
