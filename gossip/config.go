@@ -60,8 +60,8 @@ type Config struct {
 	// HasData means that this node's store has held a key before this start; see MarkHasData.
 	HasData bool
 
-	// CopyID is 0 if the data directory is not known to be a copy. That of a copy is higher than that of
-	// its original.
+	// CopyID is 0 if the data directory is not known to be a copy. It rises with each copy or
+	// rollback.
 	CopyID uint64
 
 	// IsAccepted reports whether a peer has accepted this process under its id. It must not call the

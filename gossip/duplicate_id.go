@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,7 +18,8 @@ import (
 // address is this node's previous one, which the others have not forgotten yet. But if another
 // process responds there, a data directory was copied and both copies are running. They would give
 // the same version numbers to different values. So this node sends a challenge to the other address,
-// and the copy leaves the cluster. If neither knows that it is one, the process that started last does.
+// and the process that started last leaves the cluster, unless the other one is known to be its copy.
+// Then neither does: the copy may be a clone, or the node after a move.
 //
 // Usually the peers have refused the second process before that, so this is for two that have both
 // been accepted, on the two sides of a network partition.
@@ -103,8 +103,7 @@ func (d *duplicateDetector) evaluateIDClaim(c *idClaim) (respond bool) {
 		return false
 	}
 
-	// The original of a directory that was moved long ago must not displace it. The peers know which
-	// of the two is the member.
+	// A process that has run in isolation must not displace a member. The peers decide about it.
 	l := d.layout()
 	if l != nil && len(l.Members()) > 1 && !d.config.IsAccepted() {
 		return false
@@ -116,14 +115,15 @@ func (d *duplicateDetector) evaluateIDClaim(c *idClaim) (respond bool) {
 			d.scheduleChallenges(c.Addr)
 		}
 		d.wakeJoin.Notify()
-		return true
+		return c.Echo == 0 // responses to late responses would never end
 	}
 
 	uptime := time.Since(d.table.currentView().openedAt).Nanoseconds()
-	order := cmp.Or(cmp.Compare(c.CopyID, d.config.CopyID), cmp.Compare(uptime, c.Uptime), cmp.Compare(d.processID, c.Process))
-	if order > 0 {
+	startedFirst := uptime > c.Uptime || uptime == c.Uptime && d.processID > c.Process
+	isOriginal := d.config.CopyID < c.CopyID
+	if startedFirst || isOriginal {
 		if d.markFirstOccurrence("duplicate " + c.Addr) {
-			d.log.Error("another process runs with this node's id, from a copy of its data directory; it has to be stopped", "addr", c.Addr)
+			d.log.Error("another process runs with this node's id, because its data directory was copied: unless one of the two exits, stop the one that is outdated or a test", "addr", c.Addr)
 		}
 		return false
 	}

@@ -18,7 +18,7 @@ import (
 
 var errFenced = errors.New("a rebuild or a forced failover has excluded this node from the cluster")
 
-const fencedReason = `this node is fenced: a rebuild or a forced failover has excluded it from the cluster, and it serves neither reads nor writes; if that cluster is permanently lost, keep this data: stop the remaining nodes of that cluster, and preview a rebuild on this node with POST /v1/cluster/ring {"rebuild":true,"dry_run":true}; otherwise save any data that exists only here (GET /v1/export/BUCKET?salvage=true, or rondo export --salvage), then stop it and empty its data directory; start it again only if no other node has taken its place`
+const fencedReason = `this node is fenced: a rebuild or a forced failover has excluded it from the cluster, and it serves neither reads nor writes; if that cluster is healthy, save any data that exists only here (GET /v1/export/BUCKET?salvage=true, or rondo export --salvage), then stop it and empty its data directory; start it again only if no other node has taken its place; but if that cluster is permanently lost, keep this data: stop the remaining nodes of that cluster, and preview a rebuild on this node with POST /v1/cluster/ring {"rebuild":true,"dry_run":true}`
 
 // Fenced reports whether this node knows that a forced failover has excluded it. It never blocks.
 func (m *Membership) Fenced() bool { return m.local.isFenced() }

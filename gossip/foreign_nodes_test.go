@@ -145,17 +145,16 @@ func TestCopiedDataDirectoryIsDetected(t *testing.T) {
 	})
 }
 
-func TestWhichDuplicateStops(t *testing.T) {
+func TestRestartedOriginalMeetsItsCopy(t *testing.T) {
 	for _, test := range []struct {
-		name               string
-		copyID             uint64
-		originalIsAccepted bool
-		wantCopyStops      bool
-		wantOriginalStops  bool
+		name              string
+		copyID            uint64
+		copyIsAccepted    bool
+		wantOriginalStops bool
 	}{
-		{name: "a known copy, although it started first", copyID: 1, originalIsAccepted: true, wantCopyStops: true},
-		{name: "the later start, if no copy is known", originalIsAccepted: true, wantOriginalStops: true},
-		{name: "neither, until the peers have decided", copyID: 1},
+		{name: "a known copy", copyID: 1, copyIsAccepted: true},
+		{name: "a block-level copy that has run alone"},
+		{name: "a block-level copy that has run in a clone", copyIsAccepted: true, wantOriginalStops: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inBubble(t, func(c *cluster) {
@@ -164,17 +163,17 @@ func TestWhichDuplicateStops(t *testing.T) {
 				twin := c.host(9, 3, gossipAt(1))
 				twin.conf.Self = original.conf.Self
 				twin.conf.CopyID = test.copyID
+				twin.conf.IsAccepted = func() bool { return test.copyIsAccepted }
 				twin.disk = original.disk.copy()
 				twin.start()
 				time.Sleep(10 * time.Second)
 				original.stop()
-				original.conf.IsAccepted = func() bool { return test.originalIsAccepted }
 				original.start()
 				time.Sleep(10 * time.Second)
 
 				c.net.HealAll()
 				time.Sleep(30 * time.Second)
-				assert.Equal(c.t, test.wantCopyStops, twin.table.isDuplicate(), "the copy stops")
+				assert.False(c.t, twin.table.isDuplicate(), "the copy stops, although it may be a moved node")
 				assert.Equal(c.t, test.wantOriginalStops, original.table.isDuplicate(), "the original stops")
 			})
 		})

@@ -341,7 +341,7 @@ func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason 
 		return nil, "this node has lost its data, including its ring: it waits for a member of that ring, and does not form a new one"
 	}
 	if n := v.anyNodeWithRing(); n != nil {
-		return nil, fmt.Sprintf("%s is fenced or superseded, so the cluster exists elsewhere: waiting for a node that is in service; add the address of one to --join (RONDO_JOIN)", n.Name)
+		return nil, fmt.Sprintf("%s is fenced or superseded, so the cluster exists elsewhere: waiting for a node that is in service; add the address of one to --join (RONDO_JOIN), or if that cluster is permanently lost, see GET /readyz on %[1]s", n.Name)
 	}
 	if !lm.config.isFounder() {
 		return nil, lm.notFounderReason()

@@ -153,3 +153,24 @@ func TestStampGoldenBytes(t *testing.T) {
 		t.Error("a truncated stamp is read")
 	}
 }
+
+// The member's gossip has stopped, but it still serves calls.
+func TestStartingNodeFetchesTheLayoutWithoutGossip(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		hosts := c.formedOf(2)
+		time.Sleep(5 * time.Second)
+		hosts[1].stop()
+		first := hosts[0].Layout()
+		next, err := first.WithMembers(first.Members()[:1])
+		require.NoError(c.t, err)
+		_, err = hosts[0].AdoptLayout(next, "test")
+		require.NoError(c.t, err)
+		time.Sleep(5 * time.Second)
+		require.NoError(c.t, hosts[0].stopMemberlist())
+		hosts[0].cancel()
+
+		hosts[1].start()
+		<-hosts[1].StartChecked()
+		assert.Empty(c.t, knows(next, hosts[1]))
+	})
+}

@@ -167,6 +167,7 @@ func (r *rejoiner) joinRound() {
 		})
 	}
 	_ = dials.Wait() // failures are in lastErr
+	r.conflicts.reachedSeed.Store(reached > 0 && r.table.currentView().livePeers == 0)
 	r.seedsTried.Store(true)
 	r.logJoinOutcome(reached, lastErr)
 }

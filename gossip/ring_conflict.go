@@ -35,6 +35,7 @@ type ringConflicts struct {
 	table *nodeTable
 
 	ringWithMajority atomic.Uint64 // the ringID of the first such ring that this node met before it had one
+	reachedSeed      atomic.Bool   // the last round of the join loop reached a node, and found no peer
 	followedLeftover atomic.Bool   // a seed's ring has a majority and this node's has none; layoutLoop clears it
 
 	// These fields are used only by layoutLoop.
@@ -154,9 +155,12 @@ func (c *ringConflicts) receiveRingSummary(b []byte) {
 	defer c.mu.Unlock()
 	own := c.table.ringSummary()
 	fromSeed := slices.Contains(c.seeds, other.Addr)
+	if own != nil && own.SeeksCluster {
+		fromSeed = fromSeed || c.reachedSeed.Load() // a seed may be a virtual address, or a second one
+	}
 	switch {
 	case own == nil:
-		if other.HasMajority && !other.OutOfService {
+		if other.canServe() {
 			c.ringWithMajority.CompareAndSwap(0, other.Ring)
 			c.wakeLayout.Notify()
 		}

@@ -22,6 +22,7 @@ type testRing struct {
 	founders string // by default, all members
 	keys     bool
 	joins    bool // the other ring is in --join
+	deadSeed bool // an unused address is in --join
 	fenced   bool
 }
 
@@ -48,6 +49,9 @@ func (c *cluster) startRing(r testRing, first int, otherSeed string) (hosts []*h
 		h.conf.HasData = r.keys
 		if i > 0 {
 			h.conf.Join = []string{gossipAt(first)}
+		}
+		if r.deadSeed {
+			h.conf.Join = append(h.conf.Join, gossipAt(99))
 		}
 		if r.joins {
 			h.conf.Join = append(h.conf.Join, otherSeed)
@@ -98,7 +102,9 @@ func TestRingsMeet(t *testing.T) {
 		{"a tried node joins an older single node", withKeys(other), tried, newer},
 		{"a single node with keys joins a newer single node", tried, withKeys(other), neither},
 		{"two single nodes with keys join each other", tried, joining(withKeys(other)), neither},
-		{"a single node with keys joins an empty cluster", empty, tried, neither},
+		{"a single node with keys joins an empty cluster", empty, tried, newer},
+		{"a single node with keys joins an empty single node", other, tried, neither},
+		{"a cluster dials a single node whose seed is elsewhere", joining(production), testRing{up: "x", keys: true, deadSeed: true}, neither},
 		{"a single node with keys joins a leftover minority", minority, tried, neither},
 		{"a single node with keys joins a fenced cluster", testRing{up: "a b c", keys: true, fenced: true}, tried, neither},
 		{"a cluster dials a single node without seeds", joining(production), single, neither},
@@ -141,6 +147,7 @@ func TestRingsMeet(t *testing.T) {
 							h.stop()
 							h.start()
 						}
+						c.within(time.Minute, "restarting", func() string { return allSee(rings[older]...) })
 					}
 					c.net.HealAll()
 					time.Sleep(3 * rejoinInterval)

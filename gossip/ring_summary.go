@@ -32,23 +32,21 @@ type ringSummary struct {
 // ringID identifies a ring in messages and to operators, without revealing its ClusterID.
 func ringID(clusterID string) uint64 { return ring.Digest([]byte(clusterID)) }
 
-// mayBePreferredTo is the condition of all rules: a ring never gives way to one that cannot serve, and
-// keys never give way to an empty ring.
+func (s *ringSummary) canServe() bool { return !s.OutOfService && s.HasMajority }
+
+// mayBePreferredTo reports whether this ring can serve, and is not empty while the other one has keys.
 func (s *ringSummary) mayBePreferredTo(other *ringSummary) bool {
-	return !s.OutOfService && s.HasMajority && (s.HasData || !other.HasData)
+	return s.canServe() && (s.HasData || !other.HasData)
 }
 
 // givesWayTo reports whether the other ring supersedes this one. isSeed says whether the other
 // summary comes from an address in --join.
 func (s *ringSummary) givesWayTo(other *ringSummary, isSeed bool) bool {
-	if !other.mayBePreferredTo(s) {
-		return false
-	}
 	if s.SeeksCluster && isSeed {
 		return s.singleNodeGivesWayTo(other)
 	}
 	mayHaveData := s.HasData || len(s.Missing) > 0 // only members that are up announce their keys
-	return !mayHaveData && s.isRefoundingOf(other)
+	return !mayHaveData && other.canServe() && s.isRefoundingOf(other)
 }
 
 // singleNodeGivesWayTo is givesWayTo for a single node and its seed.
@@ -56,7 +54,9 @@ func (s *ringSummary) singleNodeGivesWayTo(seed *ringSummary) bool {
 	isNewer := s.Founding.Time.After(seed.Founding.Time)
 	switch {
 	case len(seed.Live) > 1:
-		return true
+		return seed.canServe()
+	case !seed.mayBePreferredTo(s):
+		return false
 	case s.HasData:
 		return !seed.SeeksCluster && isNewer
 	default:

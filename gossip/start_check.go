@@ -99,8 +99,8 @@ func (c *startCheck) run() {
 	deadline := time.Now().Add(startCheckTimeout)
 	responses := epochResponses{}
 	for {
-		silent := c.askOtherRegions(ctx, responses)
-		isCurrent := c.hasHeardFromMembers(isRestart) && len(c.layouts.nodesWithNewerLayout()) == 0
+		silent := c.fetchLayouts(ctx, responses)
+		isCurrent := c.pollMembers(isRestart) && len(c.layouts.nodesWithNewerLayout()) == 0
 		if len(silent) == 0 && isCurrent {
 			break
 		}
@@ -123,9 +123,9 @@ func (c *startCheck) logTimeout(silentRegions []string) {
 	c.log.Warn("cannot get the current ring, settings and users from another node; continuing with those on disk")
 }
 
-// hasHeardFromMembers reports whether there is no need to wait for further members. A node that has just
+// pollMembers reports whether there is no need to wait for further members. A node that has just
 // received its first layout needs no stamps.
-func (c *startCheck) hasHeardFromMembers(needsStamps bool) bool {
+func (c *startCheck) pollMembers(needsStamps bool) bool {
 	l := c.layout()
 	v := c.table.currentView()
 	var others, up, heard int
@@ -147,6 +147,10 @@ func (c *startCheck) hasHeardFromMembers(needsStamps bool) bool {
 		c.stamps.confirmLayout(l) // asks the members that this node knows only through others
 	}
 
+	if needsStamps && heard > 0 && !c.config.IsAccepted() {
+		return false // they may be waiting for another process with this id
+	}
+
 	// The members may have new addresses, and a single node may have been given the seeds of a cluster.
 	hasTargets := others > 0 || len(c.config.Join) > 0
 	if heard == 0 && hasTargets && !c.seedsTried.Load() {
@@ -155,23 +159,27 @@ func (c *startCheck) hasHeardFromMembers(needsStamps bool) bool {
 	return heard == others || time.Since(v.openedAt) >= discoveryTimeout
 }
 
-// askOtherRegions starts to fetch the layout of each member of another region that is not in responses
-// yet. It returns the regions whose proof is missing.
-func (c *startCheck) askOtherRegions(ctx context.Context, responses epochResponses) (silent []string) {
+// fetchLayouts starts to fetch the layout of each member of another region that is not in responses
+// yet, and of all members if gossip finds nobody. It returns the regions whose proof is missing.
+func (c *startCheck) fetchLayouts(ctx context.Context, responses epochResponses) (silent []string) {
 	l := c.layout()
-	if !c.isAskingRegions() {
-		return nil
-	}
+	v := c.table.currentView()
+	gossipMayBeBlocked := v.livePeers == 0 && time.Since(v.openedAt) >= startCheckRetry
+	needsProof := c.isAskingRegions()
 	own := c.config.Region
 	if self, inRing := l.Member(c.config.Self); inRing {
 		own = self.Region
 	}
 	for _, member := range l.Members() {
-		if member.Region != own && responses[member.ID] == nil {
+		isWanted := gossipMayBeBlocked || needsProof && member.Region != own
+		if isWanted && member.ID != c.config.Self && responses[member.ID] == nil {
 			responded := new(atomic.Bool)
 			responses[member.ID] = responded
 			c.loops.Go(func() { responded.Store(c.adoptLayoutOf(ctx, member.ID)) })
 		}
+	}
+	if !needsProof {
+		return nil
 	}
 	return responses.silentRegions(l, own)
 }
@@ -209,7 +217,7 @@ func (c *startCheck) adoptLayoutOf(ctx context.Context, id ring.NodeID) bool {
 		if err == nil {
 			return true
 		}
-		c.log.Debug("a member of another region has not confirmed the ring", "node", n.Name, "error", err)
+		c.log.Debug("a member has not confirmed the ring", "node", n.Name, "error", err)
 		if pacing.Sleep(ctx, startCheckRetry) != nil {
 			return false
 		}

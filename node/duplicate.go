@@ -38,7 +38,7 @@ func (in *instance) checkNotRunning(id ring.NodeID, starts []uint64) error {
 		// Within seconds, the other process responds, or the connection to it times out.
 		return fmt.Errorf("it may still be running at %s: %w", addr, err)
 	}
-	return fmt.Errorf("%w at %s", peer.ErrDuplicate, addr)
+	return fmt.Errorf("%w at %s", peer.ErrAlreadyRunning, addr)
 }
 
 // duplicateFile marks the data directory of a node that has stopped as a duplicate. Otherwise a service
@@ -66,5 +66,5 @@ func checkNotDuplicate(dir string) error {
 }
 
 func withDuplicateAdvice(cause error, path string) error {
-	return fmt.Errorf("%w; to move the node here, stop the other process permanently, and then delete %s; to add a node, use an empty data directory and a new name; to make a test cluster, restore a backup", cause, path)
+	return fmt.Errorf("%w; keep this directory until you know which of the two has the current data; to use this one, stop the other process permanently, and then delete %s; to add a node, use an empty data directory and a new name; to make a test cluster, restore a backup", cause, path)
 }

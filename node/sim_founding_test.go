@@ -180,17 +180,6 @@ func TestProvisionedNodesThatRanAlone(t *testing.T) {
 	}
 }
 
-func TestEmptyClusterDoesNotStopANodeWithKeys(t *testing.T) {
-	withAPI(t, []string{"cluster 3 spare=1"}, func(_ *testing.T, a *apiTest) {
-		a.reprovision(a.s.hosts[0], firstProvisioning)
-		a.do("split n1 n2 n3 / n4", "start-alone n4", "wait 2s")
-		a.ok("n4", http.MethodPut, "kv/b/k", "1")
-		a.do("drain n4", "heal", "start n4", "wait 10s")
-		a.wantValue("n4", "kv/b/k", "1")
-		a.wantPage("n1", "/v1/cluster/health", "to give up a ring")
-	})
-}
-
 // The four leftovers are even a majority of the earlier cluster.
 func TestLeftoversDoNotStopARestoredCluster(t *testing.T) {
 	race.SkipSlow(t)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -244,8 +245,9 @@ func (s *simulation) audit() error {
 	return nil
 }
 
-// resolveSecondRing checks that a second ring stops once it can reach the established cluster, which
-// keeps serving. If clients have written to that ring, the operator wipes its nodes again.
+// resolveSecondRing checks that a second ring reports the conflict once it can reach the established
+// cluster, which keeps serving. A single node must stop. The operator wipes the ring's nodes again, unless
+// it has stopped and is empty.
 func (s *simulation) resolveSecondRing() error {
 	var second []*simHost
 	var established *simHost
@@ -260,9 +262,17 @@ func (s *simulation) resolveSecondRing() error {
 	}
 	s.countEvent("second rings")
 	for _, h := range second {
-		if err := s.insist("second ring serves", time.Minute, func() string { return s.stillServes(h) }); err != nil {
+		err := s.insist("second ring serves", time.Minute, func() string {
+			serves := s.stillServes(h)
+			if serves == "" || len(second) == 1 {
+				return serves
+			}
+			return s.missingFromResponse(h.name, http.MethodGet, "cluster/health", "to give up a ring")
+		})
+		if err != nil {
 			return err
 		}
+		used = used || s.stillServes(h) != ""
 	}
 	err := s.insist("stopped", time.Minute, func() string { return s.unexpectedAnswer("put "+established.name+" k v", "ok") })
 	if err != nil || !used {

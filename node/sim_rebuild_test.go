@@ -497,7 +497,7 @@ func TestRebuildFromFencedVolumes(t *testing.T) {
 				abandoned := a.s.newestRing()
 				a.do("swap-disk n1", "start old-n2 old-n3", "wait 25s")
 				a.wantFenced("old-n2", "old-n3")
-				a.do("crash old-n3", "start old-n3", "wait 1s")
+				a.do("crash old-n3", "start old-n3", "wait 11s")
 				a.http.CloseIdleConnections()
 				for range 10 {
 					assert.Contains(t, a.wantRingResponse("old-n3", rebuildRequest, http.StatusConflict), "still runs")

@@ -70,10 +70,13 @@ func TestTimeUntilARestartedNodeServes(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
 				a.ok("n1", http.MethodPut, "kv/b/k?w=all", "1")
-				a.do("wait 2s", "drain n3", fault)
+				a.do("wait 2s", "crash n3", fault)
 				began := time.Now()
 				a.do("start n3")
-				<-a.s.hosts[2].running().Formed()
+				select {
+				case <-a.s.hosts[2].running().Formed():
+				case <-time.After(limit):
+				}
 				assert.Less(t, time.Since(began), limit, "virtual time")
 				a.wantValue("n3", "kv/b/k?r=1", "1")
 			})
@@ -153,5 +156,30 @@ func TestCloneMeetsItsCluster(t *testing.T) {
 			assert.True(t, h.hasFailed(), "%s stops", h.name)
 		}
 		a.wantValue("n1", "kv/b/k?r=all", "1")
+	})
+}
+
+func TestOldHostsDoNotStopAMovedCluster(t *testing.T) {
+	withAPI(t, []string{"deploy join=all eu=3 spare=eu,eu,eu", "wait 2s", "drain n1 n2 n3"}, func(t *testing.T, a *apiTest) {
+		moved := a.s.hosts[3:]
+		for i := range moved {
+			a.copyVolume(a.s.hosts[i], moved[i], false)
+		}
+		a.do("start n4 n5 n6", "wait 60s")
+		a.ok("n4", http.MethodPut, "kv/b/k?w=all", "1")
+		a.do("split n1 n2 n3 / n4 n5 n6", "start n1 n2 n3", "wait 10s", "heal", "wait 40s")
+		assert.False(t, slices.ContainsFunc(moved, (*simHost).hasFailed), "a moved node stops")
+		a.wantValue("n4", "kv/b/k", "1")
+	})
+}
+
+// The original lacks the writes that the copy has acknowledged in its place.
+func TestOriginalRecoversAfterACopyStoodIn(t *testing.T) {
+	withAPI(t, []string{"cluster 3 spare=1", "wait 2s"}, func(t *testing.T, a *apiTest) {
+		original := a.s.hosts[2]
+		a.copyVolume(original, a.s.hosts[3], false)
+		a.do("split n1 n2 n4 / n3", "wait 20s", "start n4", "wait 5s", "crash n4", "wait 10s", "heal", "wait 30s")
+		assert.False(t, original.hasFailed(), "the original stops")
+		assert.NotEmpty(t, original.running().store.DataLossID())
 	})
 }

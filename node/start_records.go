@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // startRecords detects disk rollbacks. Each start of a store has a unique, increasing ID. Nodes
@@ -19,7 +20,7 @@ type startRecords struct {
 	node *instance
 
 	mu         sync.Mutex           // guards the fields below
-	confirmed  map[ring.NodeID]bool // by peer: it has recorded this node's current start
+	confirmed  map[ring.NodeID]bool // has the peers that accept this process; true if one has recorded its start
 	rolledBack bool                 // this store was rolled back
 	asked      bool                 // confirmStart has ended
 }
@@ -41,7 +42,7 @@ func (r *startRecords) RecordPeerStarts(of ring.NodeID, starts []uint64) (uint64
 	if len(stored) == 8 {
 		recorded = binary.BigEndian.Uint64(stored)
 	}
-	if r.node.store.WasRolledBack(starts, recorded) {
+	if storage.WasRolledBack(starts, recorded) {
 		return recorded, errors.New("its disk was rolled back to an earlier state; it is being notified")
 	}
 
@@ -77,20 +78,27 @@ func (r *startRecords) CheckOwnStart(by ring.NodeID, last uint64) {
 	r.confirmed[by] = !forgot && last == r.node.store.Starts()[0]
 }
 
-// HandleDuplicate stops this node, unless its cluster has accepted it. The refusal then comes from a
-// clone of the cluster.
-func (r *startRecords) HandleDuplicate(refusal string) {
-	if !r.isAccepted() {
-		r.node.members.StopAsDuplicate(refusal)
+// HandleDuplicate stops this node, unless its cluster has accepted it, and the refusal may therefore come
+// from a clone. A known copy must remain accepted by some peer: the rest of its clone may have exited.
+func (r *startRecords) HandleDuplicate(by ring.NodeID, refusal string) {
+	isCopy := r.node.store.CopyID() != 0
+	r.mu.Lock()
+	if isCopy {
+		delete(r.confirmed, by)
+	}
+	hasChangedStarts := r.rolledBack // so the peer may have taken this process for two
+	r.mu.Unlock()
+
+	if !hasChangedStarts && !r.isAccepted() {
+		r.node.members.StopAsDuplicate(r.node.names.ReplaceIDs(refusal))
 	}
 }
 
-// isAccepted reports whether this node has asked its peers to record its start, and one of them has.
+// isAccepted reports whether this node has asked its peers at its start, and one of them accepts it.
 func (r *startRecords) isAccepted() bool {
-	confirmed, _ := r.countConfirmations()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.asked && confirmed > 0
+	return r.asked && len(r.confirmed) > 0
 }
 
 func (r *startRecords) markAsked() {

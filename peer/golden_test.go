@@ -12,7 +12,7 @@ import (
 func TestGoldenSamples(t *testing.T) {
 	greeting := hello{
 		versions: versionRange{min: 1, max: 2}, class: classLarge, session: 5, cluster: "c", from: "a", to: "b",
-		identity: "i", refusal: "r", starts: []uint64{7, 6}, seen: 8,
+		identity: "i", refusal: "r", starts: []uint64{7, 6}, seen: 8, duplicate: true,
 	}
 	request := frame{
 		header:  header{op: OpWrite, flags: flagSync, id: 0x0102030405060708, timeout: 1_500_000, ringVersion: 9},

@@ -45,7 +45,7 @@ type versionRange struct {
 //
 //	magic (4) · length of the rest (4) · lowest and highest version (uvarint) · connection class (1) ·
 //	session (8) · cluster, from, to, cluster identity and refusal (uvarint length and bytes each) ·
-//	starts (uvarint count, 8 each) · seen (8) · duplicate (1, only if set) · further fields of later versions ·
+//	starts (uvarint count, 8 each) · seen (8) · duplicate (1) · further fields of later versions ·
 //	checksum (4, over everything before it)
 type hello struct {
 	versions versionRange
@@ -60,11 +60,11 @@ type hello struct {
 	starts []uint64 // of the sender's store: see StartRecords
 	seen   uint64   // from the server: the last start of the client's store that it remembers
 
-	duplicate bool // from the server: the cause of the refusal is ErrDuplicate
+	duplicate bool // from the server: the cause of the refusal is ErrAlreadyRunning
 }
 
-// ErrDuplicate means that another process with the same node ID has just responded.
-var ErrDuplicate = errors.New("another process with its ID is running")
+// ErrAlreadyRunning means that another process with the same node ID has just responded.
+var ErrAlreadyRunning = errors.New("another process with its ID is running")
 
 // StartRecords detects disks that were rolled back to an older state, such as a restored snapshot.
 // Each start of a store has an id, and nodes remember the last start of each other's stores. So a
@@ -75,15 +75,15 @@ type StartRecords interface {
 	Starts() []uint64
 
 	// RecordPeerStarts records another node's starts, and returns the last one that this node
-	// remembers from then on, or 0. An error refuses the connection. If it wraps ErrDuplicate, the
+	// remembers from then on, or 0. An error refuses the connection. If it wraps ErrAlreadyRunning, the
 	// other node's HandleDuplicate is called.
 	RecordPeerStarts(of ring.NodeID, starts []uint64) (last uint64, err error)
 
-	// CheckOwnStart reports the last start of this node's store that another node remembers.
+	// CheckOwnStart reports the last start of this node's store that another node remembers, or 0.
 	CheckOwnStart(by ring.NodeID, last uint64)
 
-	// HandleDuplicate reports that another node has refused this one with ErrDuplicate.
-	HandleDuplicate(refusal string)
+	// HandleDuplicate reports that another node has refused this one with ErrAlreadyRunning.
+	HandleDuplicate(by ring.NodeID, refusal string)
 }
 
 const (
@@ -130,7 +130,7 @@ func (h *hello) Wire(c *wire.Codec) {
 	wireHelloText(c, &h.refusal)
 	wire.List(c, &h.starts, 8, func(start *uint64) { c.Fixed64(start) })
 	c.Fixed64(&h.seen)
-	if h.duplicate || c.Reading && len(c.Rest()) > 0 {
+	if !c.Reading || len(c.Rest()) > 0 { // earlier builds end here
 		c.Bools(&h.duplicate)
 	}
 }
@@ -252,7 +252,7 @@ func (c *Config) recordStarts(mine *hello, theirs hello) (err error) {
 	}
 	mine.seen, err = c.Starts.RecordPeerStarts(theirs.from, theirs.starts)
 	if err != nil {
-		mine.duplicate = errors.Is(err, ErrDuplicate)
+		mine.duplicate = errors.Is(err, ErrAlreadyRunning)
 		return &refusedError{fmt.Sprintf("node %s refuses node %s: %v", c.Self, theirs.from, err)}
 	}
 	return nil

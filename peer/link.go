@@ -256,11 +256,11 @@ func (l *link) handshake(ctx context.Context, c *clientConn, nc net.Conn, authen
 
 	// Do this even if the server refuses: a rolled-back disk may be the reason.
 	genuine := theirs.from == l.id && config.checkAuthenticatedID(theirs, authenticatedID) == nil
-	if config.Starts != nil && genuine && theirs.seen != 0 {
+	if config.Starts != nil && genuine && (theirs.seen != 0 || theirs.refusal == "") {
 		config.Starts.CheckOwnStart(l.id, theirs.seen)
 	}
 	if config.Starts != nil && genuine && theirs.duplicate {
-		config.Starts.HandleDuplicate(theirs.refusal)
+		config.Starts.HandleDuplicate(l.id, theirs.refusal)
 	}
 	if theirs.refusal != "" {
 		return &refusedError{theirs.refusal}

@@ -82,9 +82,9 @@ func (l *Layout) Rebuild(members []Member, fencedBy Epoch, order uint64) (*Layou
 }
 
 // beginEpoch returns the first layout of a new epoch, which changes the ring to these members. Its
-// epoch and version exceed those of the epoch after, which is at least that of l.
-func (l *Layout) beginEpoch(members []Member, after Epoch, order uint64) (*Layout, error) {
-	failovers := after.Failovers() + 1
+// epoch and version exceed those of outranked, which is at least that of l.
+func (l *Layout) beginEpoch(members []Member, outranked Epoch, order uint64) (*Layout, error) {
+	failovers := outranked.Failovers() + 1
 	gap := failoverGap * uint64(failovers-l.Epoch().Failovers())
 	overflows := l.Revision() > math.MaxUint64-2*gap || failovers > math.MaxUint16
 	if overflows || order>>epochOrderBits != 0 {

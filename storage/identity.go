@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -102,26 +101,20 @@ func (s *Store) CopyID() uint64 { return s.dir.Identity().CopyID }
 func startTime(start uint64) uint64 { return start >> 32 }
 
 // WasRolledBack reports whether a store with these starts was rolled back to before the start seen.
-// A start later than all of them belongs to a clone that runs beside this store. A start in the
-// future comes from a wrong clock, and counts as a rollback so that the next start gets a higher
-// number.
-func (s *Store) WasRolledBack(starts []uint64, seen uint64) bool {
+// A start later than all of them counts too: a copy has stood in for this store, which lacks its writes.
+func WasRolledBack(starts []uint64, seen uint64) bool {
 	if len(starts) == 0 || slices.Contains(starts, seen) {
 		return false
 	}
-	if startTime(seen) < startTime(starts[len(starts)-1]) { // too old to be in the list
-		return false
-	}
-	missingFromList := startTime(seen) <= startTime(starts[0])
-	inFuture := startTime(seen) > uint64(s.cfg.Now().Add(time.Minute).Unix())
-	return missingFromList || inFuture
+	isTooOldForList := startTime(seen) < startTime(starts[len(starts)-1])
+	return !isTooOldForList
 }
 
 // CheckRollback compares this store with a start of it that another node has seen. If the store was
 // rolled back to before that start, CheckRollback records this, reports on Broken that the store
 // must be reopened, and returns true.
 func (s *Store) CheckRollback(seen uint64) (bool, error) {
-	if !s.WasRolledBack(s.Starts(), seen) {
+	if !WasRolledBack(s.Starts(), seen) {
 		return false, nil
 	}
 	err := s.reopenAsRestored("another node has seen a later start of this store", func(identity *directory.Identity) {

@@ -17,7 +17,6 @@ import (
 func TestWasRolledBack(t *testing.T) {
 	at := func(count, random uint64) uint64 { return count<<32 | random }
 	starts := []uint64{at(9, 1), at(7, 5), at(6, 2)}
-	s := Store{cfg: Config{Now: func() time.Time { return time.Unix(20, 0) }}}
 	for _, c := range []struct {
 		what string
 		seen uint64
@@ -27,12 +26,12 @@ func TestWasRolledBack(t *testing.T) {
 		{"this start", at(9, 1), false},
 		{"one before it", at(7, 5), false},
 		{"one that is not remembered any more", at(5, 8), false},
-		{"one of a copy that runs beside it", at(10, 3), false},
+		{"one of a copy that has stood in for it", at(10, 3), true},
 		{"one of a clock that was ahead", at(1000, 3), true},
 		{"one that followed the same state", at(9, 2), true},
 		{"one that was forgotten, and others came since", at(8, 4), true},
 	} {
-		if got := s.WasRolledBack(starts, c.seen); got != c.want {
+		if got := WasRolledBack(starts, c.seen); got != c.want {
 			t.Errorf("%s was seen: forgot %v, want %v", c.what, got, c.want)
 		}
 	}

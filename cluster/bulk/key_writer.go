@@ -20,7 +20,7 @@ const maxRounds = 20
 // value gets them. A key with different values is skipped, unless overwrite is set.
 //
 // It reads each key first and writes it atomically, with the context of that read, so a run can be
-// repeated after any interruption. Without overwrite, that write loses against all that the read has not
+// repeated after any interruption. Without overwrite, that write loses against newer ones that the read has not
 // seen: see api.Operation.IfMissing. It is safe for concurrent use.
 type keyWriter struct {
 	client   *client.Client // reads and writes at weakestLevelSeeingAllWrites(settings)

@@ -62,7 +62,7 @@ func setSeverityAndText(e *api.Event) {
 		e.Text = "A forced failover has fenced " + e.Detail + ": writes that only they held are lost."
 	case ringRebuilt:
 		e.Severity = severityWarning
-		e.Text = "A rebuild has fenced the lost members: writes that only they held are lost. If keys are missing, restore the last backup from before the loss; keys deleted since then return. Add new addresses to --join, and keep the lost ones."
+		e.Text = "A rebuild has fenced the lost members: writes that only they held are lost. If keys are missing, restore the last backup from before the loss; keys deleted since then return. Add new addresses to --join (RONDO_JOIN), and keep the lost ones."
 	case nodeFenced:
 		e.Severity = severityWarning
 		e.Text = name + " is fenced: a rebuild or a forced failover has left it out of the cluster."

@@ -196,7 +196,7 @@ func (x *operationCall) listTables() error {
 			return err
 		}
 	}
-	if x.AwaitLayout() == nil || x.config.Node.OutOfService() {
+	if x.config.Node.OutOfService() {
 		return call.NotReadyError(x.config.Node)
 	}
 

@@ -245,7 +245,7 @@ func (p *parser) parseBucket(name, definition *yaml.Node) error {
 		}
 		var decoded any
 		if err := value.Decode(&decoded); err != nil {
-			return p.errorAt(key, "%v", err)
+			return p.errorAt(key, "the value of %s is not valid YAML", key.Value)
 		}
 		keys = append(keys, key)
 		fields[key.Value] = decoded

@@ -106,7 +106,7 @@ type Restore struct {
 	// Revision is the revision that the key had in a linearizable bucket, or 0.
 	Revision uint64
 
-	// IfMissing makes the restore lose against every write that its context does not cover. That context
+	// IfMissing makes the restore lose against every newer write that its context does not cover. That context
 	// is required, and is from a read that found no value.
 	IfMissing bool
 

@@ -206,7 +206,7 @@ func waitForShutdown(ctx context.Context, n *node.Node, signals <-chan os.Signal
 		case <-ctx.Done():
 			return nil
 		case err := <-n.Failed():
-			logger.Error("a listener failed, stopping", "error", err)
+			logger.Error("the node cannot continue, stopping", "error", err)
 			return err
 		}
 	}
