@@ -81,7 +81,7 @@ func TestCancelKeepsWaivers(t *testing.T) {
 		a.do("power us", "wait 20s")
 		a.do("cut n1 n2") // these two cannot sync, so the change cannot complete
 		a.want("region remove us accept-loss via n3", "agreed")
-		a.do("until joint", "wait 5s")
+		a.do("until joint", "wait 30s") // the sync waits for reports, which the cut link can delay
 		waived := countWaived(a.s.hosts[2].running())
 		if waived == 0 {
 			t.Fatal("got no key under a waiver, want some")
