@@ -68,16 +68,9 @@ func (r *Repairer) groupOf(layout *ring.Layout, key ring.Key) ring.ReplicaGroup 
 }
 
 // mustOfferHints implements handoff.Config.MustOffer.
-func (r *Repairer) mustOfferHints() (references, objects bool, err error) {
+func (r *Repairer) mustOfferHints() (bool, error) {
 	removal, err := r.loadRemoval()
-	if err != nil {
-		return false, false, err
-	}
-	if removal != nil {
-		return true, true, nil
-	}
-	orphaned, err := r.hasOrphanedHints()
-	return false, orphaned, err
+	return removal != nil, err
 }
 
 // offerHints implements handoff.Config.Offer.
@@ -87,7 +80,7 @@ func (r *Repairer) offerHints(ctx context.Context, layout *ring.Layout, to ring.
 		return nil, err
 	}
 	if removal == nil {
-		removal = &removalRecord{} // orphaned hints, of which none is known to be replicated
+		removal = &removalRecord{} // versions of fallback replicas, of which none is known to be replicated
 	}
 	results, err := r.offer(ctx, layout, removal, to, objects)
 	for _, result := range results {

@@ -23,9 +23,6 @@ func (r *Repairer) PrepareLayout(old, next *ring.Layout) error {
 	if err := r.recordRemoval(old, next); err != nil {
 		return fmt.Errorf("prepare ring %d: %w", next.Version(), err)
 	}
-	if err := r.markOrphanedHints(old, next); err != nil {
-		return fmt.Errorf("prepare ring %d: %w", next.Version(), err)
-	}
 	if len(groups) == 0 {
 		return nil
 	}

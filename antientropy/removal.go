@@ -14,11 +14,6 @@ import (
 // removalMetaName is the name under which the store keeps the removalRecord.
 const removalMetaName = "removal"
 
-// orphanedHintsMetaName is the name of the mark that another member was removed as lost while this node
-// had object hints. That member may have been the only owner with these writes, and garbage collection
-// does not wait for a dead fallback replica. The mark is stored until no object hint is left.
-const orphanedHintsMetaName = "orphaned-hints"
-
 // removalRecord says that this node was removed by a ring change that did not wait for it, so it may
 // have writes that no owner has seen. The record is stored until all data from that time is handed
 // off, even if an operator adds the node again before that.
@@ -61,39 +56,6 @@ func wasRemovedAsLost(old, next *ring.Layout, id ring.NodeID) bool {
 	}
 	missedChange := old.Version() < next.MinVersion()
 	return old.IsMember(id) && (missedChange || slices.Contains(old.LostMembers(), id))
-}
-
-// markOrphanedHints stores the mark for orphaned hints if next calls for it. The caller must hold
-// transfer.evictMu.
-func (r *Repairer) markOrphanedHints(old, next *ring.Layout) error {
-	wasLost := func(member ring.Member) bool { return wasRemovedAsLost(old, next, member.ID) }
-	if old == nil || !slices.ContainsFunc(old.Members(), wasLost) {
-		return nil
-	}
-	if hinted := r.countHintedObjects(old); hinted.known && hinted.count == 0 {
-		return nil
-	}
-	r.noRemoval.Store(false)
-	if err := r.config.Store.PutMeta(orphanedHintsMetaName, []byte{1}); err != nil {
-		return fmt.Errorf("mark hints as orphaned: %w", err)
-	}
-	return nil
-}
-
-func (r *Repairer) hasOrphanedHints() (bool, error) {
-	if r.noRemoval.Load() {
-		return false, nil
-	}
-	mark, err := r.config.Store.GetMeta(orphanedHintsMetaName)
-	return len(mark) > 0, err
-}
-
-func (r *Repairer) clearOrphanedHintsMark() error {
-	orphaned, err := r.hasOrphanedHints()
-	if err != nil || !orphaned {
-		return err
-	}
-	return r.config.Store.PutMeta(orphanedHintsMetaName, nil)
 }
 
 // recordRemoval stores the removalRecord if next reveals such a removal. It must run before any
@@ -150,12 +112,9 @@ func (r *Repairer) loadRemoval() (*removalRecord, error) {
 	return &record, nil
 }
 
-// clearRemoval deletes the removalRecord and the mark for orphaned hints. layout must be stable, and this
+// clearRemoval deletes the removalRecord. layout must be stable, and this
 // node must have neither leftovers nor object hints under it. The caller must hold transfer.evictMu.
 func (r *Repairer) clearRemoval(layout *ring.Layout) error {
-	if err := r.clearOrphanedHintsMark(); err != nil {
-		return err
-	}
 	record, err := r.loadRemoval()
 	if err != nil {
 		return err

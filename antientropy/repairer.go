@@ -40,8 +40,8 @@ type Repairer struct {
 	// as a loss of data.
 	sequence atomic.Uint64
 
-	// noRemoval is true if the store is known to have neither a removalRecord nor the mark for orphaned
-	// hints, which saves reading them. It changes only under transfer.evictMu.
+	// noRemoval is true if the store is known to have no removalRecord, which saves
+	// reading it. It changes only under transfer.evictMu.
 	noRemoval atomic.Bool
 
 	randomMu sync.Mutex // guards config.Rand

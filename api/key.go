@@ -48,7 +48,8 @@ type Receipt struct {
 	Repaired int  `json:"repaired"` // reads: replicas repaired before the response
 	// Lost is set on a read if a version in the request's context no longer exists on any node.
 	Lost bool `json:"lost,omitempty"`
-	// Fallbacks is how many of Acked or Replied are fallback replicas (sloppy quorum).
+	// Fallbacks is how many of Acked or Replied are fallback replicas (sloppy quorum). If it is all of
+	// them, no owner has confirmed the write, or taken part in the read.
 	Fallbacks   int              `json:"fallbacks"`
 	Ring        uint64           `json:"ring"`
 	Coordinator string           `json:"coordinator"` // node name

@@ -229,6 +229,7 @@ const (
 	EventHint            Event = "hint"             // hints that writes stored on this node for owners that were down
 	EventHintFailed      Event = "hint_failed"      // hints not stored: full disk, that owner's limit, or a failed store
 	EventFallbackWrite   Event = "fallback_write"   // writes that fallback replicas accepted, counted by their coordinator
+	EventOwnerlessWrite  Event = "ownerless_write"  // writes that this node has coordinated as a fallback replica
 	EventFallbackRead    Event = "fallback_read"    // responses of fallback replicas that counted in a read
 	EventLeaderRead      Event = "leader_read"      // linearizable reads that went through the leader
 	EventLockWait        Event = "lock_wait"        // requests that waited on this node for a locked key

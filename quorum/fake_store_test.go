@@ -489,3 +489,7 @@ func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func
 func (s *memStore) WaivedBelow(ring.Key) register.Ballot { return register.Ballot(s.waived.Load()) }
 
 func (s *memStore) SectorDigests([]int, int) ([]api.SectorDigest, uint64, bool) { return nil, 0, false }
+
+func (s *memStore) UpdateHint(ring.NodeID, ring.Key, storage.HintUpdate) ([]byte, error) {
+	return nil, errNoResponse // only the simulation in package node covers writes without an owner
+}

@@ -100,6 +100,7 @@ func (f *fanOut) sendToFallback(ownerReply writeReply) bool {
 	c := f.c
 	key := f.target.key
 	replies := f.replies
+	hasReplica := f.target.self >= 0
 	c.tasks.run(func() {
 		start := time.Now()
 		reply := writeReply{index: ownerReply.index, synced: ownerReply.synced}
@@ -110,7 +111,7 @@ func (f *fanOut) sendToFallback(ownerReply writeReply) bool {
 			c.config.Observer.Event(EventFallbackWrite, 1)
 		}
 		replies <- reply
-		if reply.err != nil {
+		if reply.err != nil && hasReplica {
 			c.storeHint(context.Background(), owner, key)
 		}
 	})

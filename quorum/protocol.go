@@ -59,7 +59,11 @@ func (leaderless) route(ctx context.Context, c *Coordinator, p writePlan) (Write
 	case roleLastResort:
 		return c.forwardOrCoordinate(ctx, &p)
 	}
-	return c.forward(ctx, &p)
+	result, e := c.forward(ctx, &p)
+	if noOwnerAccepted(e) && c.fallbacksFormQuorum(p.target) {
+		return c.routeToFallback(ctx, p)
+	}
+	return result, e
 }
 
 // rejectPatch rejects a PATCH, for buckets whose values are opaque.

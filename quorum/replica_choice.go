@@ -60,7 +60,7 @@ type availability struct {
 }
 
 // checkQuorumReachable fails fast if it is already known that a quorum cannot be reached. Fallback
-// replicas count if the request is sloppy, but a write always needs one owner to coordinate it.
+// replicas count if the request is sloppy.
 func (c *Coordinator) checkQuorumReachable(t *target, use replica.Use) *request.Error {
 	if e := c.checkInService(); e != nil && use != replica.ForRead {
 		return e
@@ -93,9 +93,9 @@ func (c *Coordinator) checkQuorumReachable(t *target, use replica.Use) *request.
 	return c.noQuorumError(t, use, a, now)
 }
 
-// lacksCoordinator reports whether the operation is a write that no owner is left to coordinate.
+// lacksCoordinator reports whether the operation is a write that needs an owner, and has none.
 func (a availability) lacksCoordinator(t *target, use replica.Use) bool {
-	return use != replica.ForRead && a.usable&t.countedOwners() == 0
+	return use != replica.ForRead && a.usable&t.countedOwners() == 0 && t.whyOwnerIsNeeded() != ""
 }
 
 // noQuorumError returns the error of checkQuorumReachable.
@@ -122,7 +122,7 @@ func (c *Coordinator) noQuorumError(t *target, use replica.Use, a availability, 
 
 	if t.sloppy && !short.pending {
 		if a.lacksCoordinator(t, use) {
-			e.Detail += ", and one of them must coordinate the write"
+			e.Detail += ", and one of them must coordinate the write, because " + t.whyOwnerIsNeeded()
 		} else {
 			e.Detail += fmt.Sprintf(", with %d fallback replicas available", short.count(a.replaceable))
 		}

@@ -68,6 +68,10 @@ func (a *writeAdmission) quorumBacklog(t *target) admission.Backlog {
 		}
 	}
 
+	if usable == 0 && t.sloppy {
+		return a.fallbackBacklog(t, now)
+	}
+
 	owners := t.countedOwners()
 	for slowest := range usable.All() {
 		var members tally.Set
@@ -81,6 +85,15 @@ func (a *writeAdmission) quorumBacklog(t *target) admission.Backlog {
 		}
 	}
 	return result
+}
+
+// fallbackBacklog returns the highest backlog of the fallback replicas that a write without an owner needs.
+func (a *writeAdmission) fallbackBacklog(t *target, now time.Time) (backlog admission.Backlog) {
+	candidates := a.c.newFallbackCandidates(t)
+	for range t.need.Owners.Need {
+		backlog = max(backlog, a.backlogOf(candidates.next(t.replicas[0], now)))
+	}
+	return backlog
 }
 
 // backlogFor returns the backlog that decides about a write.

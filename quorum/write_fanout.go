@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -104,7 +105,7 @@ func (w *write) updateAndReplicate(ctx context.Context, f *fanOut, fn updateFunc
 		return roundResult{}, e
 	}
 	started := w.c.startDiskWorkWithin(w.lane().diskWork, len(w.version.Value.Bytes), func() {
-		object, _, err := w.c.store.Update(w.key, guarded)
+		object, err := w.updateStore(f.target, guarded)
 		w.onLocalUpdateDone(ctx, f, object, err, nil)
 	})
 	if !started {
@@ -200,6 +201,11 @@ func (w *write) translateLocalError(err error) *request.Error {
 		e.Detail = "another owner is changing this key"
 		e.Outcome = api.NotApplied
 		e.Retry = request.RetryWithNewBallot
+	case errors.Is(err, storage.ErrHintLimit):
+		e.Code = api.CodeInsufficientStorage
+		e.Detail = "no owner of the key can be reached, and " + w.c.nodeName(w.target.layout) + " has reached its limit for hints: nothing was written; bring an owner back, or raise --hint-limit (RONDO_HINT_LIMIT)"
+		e.Outcome = api.NotApplied
+		e.Retry = request.RetryOnOtherOwner
 	case !w.started || message.NotApplied(err):
 		e.Outcome = api.NotApplied
 		e.Retry = request.RetryOnOtherOwner

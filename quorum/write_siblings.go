@@ -67,7 +67,7 @@ func mayReplaceExpiredValue(value *request.Value, options *WriteOptions) bool {
 // mustReadFirst reports whether a blind write cannot rely on a second round to replace all
 // versions.
 func (w *write) mustReadFirst() bool {
-	if !w.version.IsBlind() {
+	if !w.version.IsBlind() || w.role == roleFallback {
 		return false
 	}
 	if len(w.version.Value.OlderSiblings()) > 0 {
@@ -135,7 +135,7 @@ func (w *write) tryReplaceMissedVersions(ctx context.Context, written vclock.Obj
 
 	var ack roundResult
 	switch {
-	case w.target.selfIsCountedOwner():
+	case w.target.selfIsCountedOwner(), w.role == roleFallback && w.target.allowsFallbackCoordinator(w.c.self):
 		ack, e = w.updateAndReplicate(ctx, new(fanOut), func(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 			return w.version.ReplaceOlderVersions(vclock.MergeObjects(stored, all), timestampFloor)
 		})

@@ -7,8 +7,6 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 
-	"github.com/syndtr/goleveldb/leveldb"
-
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
@@ -37,8 +35,7 @@ type groupTable struct {
 	// regrouping is true while a bucket's replica count changes. No tree is valid meanwhile.
 	regrouping atomic.Bool
 
-	timestampsMu     pacing.Mutex  // held while the timestamps of any group change
-	incompleteBefore atomic.Uint64 // see record.MetaIncompleteBefore
+	timestampsMu pacing.Mutex // held while the timestamps of any group change
 }
 
 // groupState is the in-memory state of one replica group.
@@ -252,26 +249,6 @@ func (t *groupTable) loadReplicaCounts() error {
 		return err
 	}
 	t.replicaCounts.Store(&counts)
-	return nil
-}
-
-// markIncomplete sets Timestamps.Incomplete for all groups. The change is on disk when it returns.
-func (t *groupTable) markIncomplete() error {
-	if t.db.partitionCount() == 0 { // nothing has been stored yet
-		return nil
-	}
-	latest := uint64(0)
-	t.forEachGroup(func(state *groupState) { latest = max(latest, state.timestamps.collected.Load()) })
-	if latest < t.incompleteBefore.Load() {
-		return nil
-	}
-
-	var batch leveldb.Batch
-	batch.Put(record.MetadataKey(record.MetaIncompleteBefore), binary.BigEndian.AppendUint64(nil, latest+1))
-	if err := t.db.writeSynced(&batch); err != nil {
-		return fmt.Errorf("record that versions may be lost: %w", err)
-	}
-	t.incompleteBefore.Store(latest + 1)
 	return nil
 }
 

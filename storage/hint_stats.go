@@ -106,6 +106,9 @@ func (h *HintStore) updateHintCounts(target *hintTarget, partition int, oldHint,
 // in the background, from a snapshot taken before it returns. No hint can change yet.
 func (h *HintStore) load(partitions int) error {
 	h.withObject = make([]atomic.Int64, partitions)
+	if err := h.loadClosed(); err != nil {
+		return err
+	}
 	if err := h.loadTargets(); err != nil {
 		return err
 	}

@@ -3,14 +3,15 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -30,6 +31,13 @@ type HintStore struct {
 	objects *Objects
 	trees   *MerkleTrees
 	limit   int64 // Config.HintLimit
+
+	actorSeed   maphash.Seed // random for each run; see UpdateHint
+	lastCreated atomic.Int64 // the creation time of the newest hint of this run
+
+	closed       atomic.Uint64 // see CloseHints; it is raised before it is on disk
+	closedMu     pacing.Mutex  // serializes CloseHints, and guards closedOnDisk
+	closedOnDisk uint64
 
 	mu      sync.RWMutex // guards the map
 	targets map[ring.NodeID]*hintTarget
@@ -99,11 +107,12 @@ func (h *HintStore) AddHint(target ring.NodeID, key ring.Key, object []byte) err
 	if err := h.trees.regroupIfChanged(key.Bucket); err != nil {
 		return fmt.Errorf("store hint: %w", err)
 	}
-	return h.put(target, key, incoming)
+	return h.put(target, key, func(int64) (*vclock.Object, error) { return incoming, nil })
 }
 
-// put creates or updates a hint. incoming is nil for a reference to this node's replica.
-func (h *HintStore) put(target ring.NodeID, key ring.Key, incoming *vclock.Object) error {
+// put creates or updates a hint. content runs under the key's stripe, and returns nil for a reference to
+// this node's replica.
+func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created int64) (*vclock.Object, error)) error {
 	dbKey := record.AppendHintKey(nil, target, key)
 	stripe := h.db.stripeOf(key)
 	stripe.Lock()
@@ -115,7 +124,12 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, incoming *vclock.Objec
 	if err != nil {
 		return err
 	}
-	newHint, err := h.mergeHint(key, dbKey, oldHint, incoming)
+	created := h.creationTime(oldHint)
+	incoming, err := content(created)
+	if err != nil {
+		return err
+	}
+	newHint, err := h.mergeHint(key, dbKey, oldHint, created, incoming)
 	if err != nil {
 		return err
 	}
@@ -159,8 +173,7 @@ func (h *HintStore) byteLimitPerTarget() int64 {
 
 // mergeHint returns the new value of a hint. oldHint is nil if there is none yet. The caller holds
 // the key's stripe.
-func (h *HintStore) mergeHint(key ring.Key, dbKey, oldHint []byte, incoming *vclock.Object) ([]byte, error) {
-	created := time.Now().UnixNano()
+func (h *HintStore) mergeHint(key ring.Key, dbKey, oldHint []byte, created int64, incoming *vclock.Object) ([]byte, error) {
 	version := rand.Uint64()
 	var oldObject *vclock.Object
 	if oldHint != nil {
@@ -169,7 +182,6 @@ func (h *HintStore) mergeHint(key ring.Key, dbKey, oldHint []byte, incoming *vcl
 		if err != nil {
 			return nil, h.db.reportCorruptObject(key, err)
 		}
-		created = record.HintCreationTime(oldHint)
 		if version == record.HintVersion(oldHint) {
 			version++
 		}
@@ -209,27 +221,31 @@ func (h *HintStore) MergedHintedObject(key ring.Key) (object []byte, digest uint
 	}
 	defer h.db.refs.release()
 
-	var merged vclock.Object
+	merged, err := h.mergeHintedObjects(key)
+	if err != nil || merged.Empty() {
+		return nil, 0, err
+	}
+	object = vclock.AppendObject(nil, merged)
+	return object, ring.Digest(object), nil
+}
+
+func (h *HintStore) mergeHintedObjects(key ring.Key) (merged vclock.Object, err error) {
 	for _, target := range h.targetIDs() {
 		dbKey := record.AppendHintKey(nil, target, key)
 		hint, err := h.db.readRecord(dbKey)
 		if err != nil {
-			return nil, 0, err
+			return merged, err
 		}
 		if !record.HintHasObject(hint) {
 			continue
 		}
 		hinted, err := record.ParseObject(dbKey, hint)
 		if err != nil {
-			return nil, 0, h.db.reportCorruptObject(key, err)
+			return merged, h.db.reportCorruptObject(key, err)
 		}
 		merged = vclock.MergeObjects(merged, *hinted)
 	}
-	if merged.Empty() {
-		return nil, 0, nil
-	}
-	object = vclock.AppendObject(nil, merged)
-	return object, ring.Digest(object), nil
+	return merged, nil
 }
 
 // ScanHints calls yield for the hints for target, in token order, until yield returns false. If after

@@ -269,8 +269,7 @@ func (s *Store) checkForDataLoss(identity directory.Identity) error {
 	}
 
 	s.uncleanStart = identity.CleanShutdown == nil || restored
-	s.mayHaveLostData = s.uncleanStart || s.db.skippedRecords
-	if s.mayHaveLostData {
+	if s.uncleanStart || s.db.skippedRecords {
 		s.RotateIncarnation()
 	} else {
 		s.incarnation.id.Store(uint64(identity.CleanShutdown.Incarnation))
@@ -311,9 +310,6 @@ func (s *Store) loadPartitions(partitions int) error {
 		return s.listing.countLiveKeys()
 	})
 	s.indexes.resumeBackgroundTasks()
-	if s.mayHaveLostData {
-		return s.groups.markIncomplete()
-	}
 	return nil
 }
 

@@ -235,9 +235,6 @@ func (r *Recovery) SetState(groups []ring.ReplicaGroup, state GroupState, reason
 
 // markRecovering moves groups to Recovering.
 func (r *Recovery) markRecovering(groups []ring.ReplicaGroup, reason string, kind exclusionKind) error {
-	if err := r.groups.markIncomplete(); err != nil {
-		return err
-	}
 	if err := r.excludeFromReadQuorums(groups, reason, kind); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"log/slog"
 	"math/bits"
 	"sync"
@@ -73,9 +74,8 @@ type Store struct {
 	hints       *HintStore
 
 	// These describe what Open has found.
-	uncleanStart    bool   // the previous run did not shut down cleanly
-	mayHaveLostData bool   // the start was unclean or skipped records, so the incarnation is new
-	dataLoss        string // ID of the data loss or rollback; "" if there was none
+	uncleanStart bool   // the previous run did not shut down cleanly
+	dataLoss     string // ID of the data loss or rollback; "" if there was none
 
 	setPartitionsMu pacing.Mutex   // serializes SetPartitions
 	monitors        sync.WaitGroup // goroutines that run until Close
@@ -133,6 +133,8 @@ func (s *Store) createParts(objectCache *cache.Cache, volume *diskReserve) {
 		trees:   s.trees,
 		limit:   s.cfg.HintLimit,
 		targets: map[ring.NodeID]*hintTarget{},
+
+		actorSeed: maphash.MakeSeed(),
 	}
 }
 
@@ -201,9 +203,6 @@ func (s *Store) SetPartitions(count int) error {
 	if err != nil {
 		return fmt.Errorf("set partitions: %w", err)
 	}
-
-	// Unless the stored count was lost, this directory has never held data.
-	s.mayHaveLostData = s.mayHaveLostData && s.dataLoss != ""
 	return s.loadPartitions(count)
 }
 

@@ -31,10 +31,6 @@ type Timestamps struct {
 	// Collected is a stable timestamp that every owner has reached, so tombstones up to it may be
 	// removed.
 	Collected uint64
-
-	// Incomplete means that this store may have lost versions since the group was last collected, in
-	// an unclean shutdown or a rollback. Only a fallback replica may still have them.
-	Incomplete bool
 }
 
 // gcTimestamps holds the Timestamps of one group in memory. The fields change only under
@@ -65,10 +61,9 @@ func (gc *TombstoneGC) Timestamps(group ring.ReplicaGroup) Timestamps {
 	}
 	collected := state.timestamps.collected.Load()
 	return Timestamps{
-		Closed:     state.timestamps.closed.Load(),
-		Stable:     state.timestamps.stable.Load(),
-		Collected:  collected,
-		Incomplete: collected < gc.groups.incompleteBefore.Load(),
+		Closed:    state.timestamps.closed.Load(),
+		Stable:    state.timestamps.stable.Load(),
+		Collected: collected,
 	}
 }
 
@@ -212,15 +207,7 @@ func (gc *TombstoneGC) updateTimestamps(operation string, groups []ring.ReplicaG
 }
 
 func (gc *TombstoneGC) loadTimestamps() error {
-	incompleteBefore, err := gc.db.readMetadata(record.MetaIncompleteBefore, 8)
-	if err != nil {
-		return err
-	}
-	if incompleteBefore != nil {
-		gc.groups.incompleteBefore.Store(binary.BigEndian.Uint64(incompleteBefore))
-	}
-
-	err = gc.loadGroupRecords(record.MetaClosed, 8, func(timestamps *gcTimestamps, value []byte) {
+	err := gc.loadGroupRecords(record.MetaClosed, 8, func(timestamps *gcTimestamps, value []byte) {
 		timestamps.closedOnDisk = binary.BigEndian.Uint64(value)
 		timestamps.closed.Store(timestamps.closedOnDisk)
 	})

@@ -34,6 +34,10 @@ type Store interface {
 	// known is false while the store is still counting hints after a restart.
 	CountHintsInPartition(partition int) (count int64, known bool)
 
+	// CloseHints durably stops this node from creating versions in hints up to a timestamp, which it
+	// returns. That is at most maxLag before at.
+	CloseHints(at uint64, maxLag time.Duration) (closed uint64, err error)
+
 	// Timestamps returns the garbage collection timestamps of a group.
 	Timestamps(g ring.ReplicaGroup) storage.Timestamps
 
@@ -181,7 +185,7 @@ func (c *Collector) RunRounds(ctx context.Context) {
 	}
 	c.trackChanges(layout)
 	due := slices.DeleteFunc(c.dueGroups(layout, oldest), func(group ring.ReplicaGroup) bool {
-		return c.deadOwnerBlocker(layout, group) != ""
+		return c.deadMemberBlocker(layout, group) != ""
 	})
 
 	blocked := make(map[ring.ReplicaGroup]string)

@@ -8,10 +8,12 @@
 // The first owner of a group coordinates its rounds. Each owner durably stores three timestamps per
 // group (storage.Timestamps), which a round advances in five steps:
 //
-//  1. ASK: every member reports its clock. The cutoff is one second before the slowest clock, so a
-//     fast clock cannot advance any timestamp or expire a value early. Every member confirms that it
-//     stores no hinted objects for the partition. Every owner confirms that it has not lost data and
-//     that its Merkle tree is valid. From now on, owners reject requests of earlier rounds.
+//  1. ASK: every member reports its clock. The cutoff is at least one second before the slowest clock,
+//     so a fast clock cannot advance any timestamp or expire a value early. Every member that is not an
+//     owner reports a timestamp up to which it creates no more versions in hints, which limits the
+//     cutoff too. Every member then confirms that it stores no hinted objects for the partition. Every
+//     owner confirms that it has not lost data and that its Merkle tree is valid. From now on, owners
+//     reject requests of earlier rounds.
 //  2. CLOSE: every owner sets its closed timestamp to the cutoff, and no longer creates versions at
 //     or below it. Future owners inherit the timestamp in an exchange. Every version up to the cutoff
 //     is now stored on some owner, or has been superseded there.
@@ -36,9 +38,7 @@
 // stable timestamp when it starts recovering. It then rejects COMMIT and COLLECT until it has
 // recovered and taken part in a complete new round.
 //
-// An unavailable owner blocks garbage collection of its groups. Other members normally hold nothing
-// that is not also on an owner, so a round can proceed without them. The exception is when an owner
-// may have lost writes since the last round (storage.Timestamps.Incomplete).
+// An unavailable member blocks all groups, because it may be accepting writes as a fallback replica.
 //
 // # Ring changes
 //

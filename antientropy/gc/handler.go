@@ -16,6 +16,10 @@ const (
 	rejectRolledBack  = "was rolled back, and must first sync with the other owners"
 )
 
+// closesPerInterval limits the fsyncs of a member for the groups that it does not own, however many rounds
+// ask it. In return, a cutoff may lag by this fraction of Config.Interval.
+const closesPerInterval = 3
+
 // registerHandlers serves the requests from the coordinators of rounds.
 func (c *Collector) registerHandlers(mux *rpc.Mux) {
 	for _, step := range steps {
@@ -45,10 +49,16 @@ func (c *Collector) applyRoundStep(layout *ring.Layout, from ring.NodeID, req re
 		ringBlocker = reasonRingChanged
 	}
 	if ringBlocker != "" {
-		for i := range resp.groups {
-			resp.groups[i].rejection = "rejected the request: " + ringBlocker
+		return resp.rejectAll("rejected the request: " + ringBlocker)
+	}
+	if req.kind == rpc.GCAsk && c.isFallbackOfAny(layout, req.groups) {
+		// This precedes the count of the hints. The earlier of two clocks keeps one that is ahead from
+		// pushing later writes into the future.
+		var err error
+		resp.hintsClosed, err = c.config.Store.CloseHints(min(resp.now, req.cutoff), c.config.Interval/closesPerInterval)
+		if err != nil {
+			return resp.rejectAll(fmt.Sprintf("cannot store the timestamp: %v", err))
 		}
-		return resp
 	}
 
 	recovering := c.config.Store.RecoveringGroups()
@@ -82,6 +92,20 @@ func (c *Collector) applyRoundStep(layout *ring.Layout, from ring.NodeID, req re
 		c.wakeDrop.Notify()
 	}
 	return resp
+}
+
+// isFallbackOfAny reports whether there is a group that this node does not own.
+func (c *Collector) isFallbackOfAny(layout *ring.Layout, groups []ring.ReplicaGroup) bool {
+	return slices.ContainsFunc(groups, func(group ring.ReplicaGroup) bool {
+		return group.Partition < layout.Partitions() && !layout.Owns(c.self, group.Partition, group.N)
+	})
+}
+
+func (m response) rejectAll(reason string) response {
+	for i := range m.groups {
+		m.groups[i].rejection = reason
+	}
+	return m
 }
 
 // setTimestamp sets the timestamp that a kind of request advances. ASK advances none.

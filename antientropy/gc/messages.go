@@ -28,7 +28,7 @@ func stepMethod(step rpc.ID) rpc.RingMethod[request, response] {
 // request is one step of a round for a batch of groups.
 type request struct {
 	kind    rpc.ID              // one of steps; not encoded, because it is the method
-	cutoff  uint64              // in Unix nanoseconds; 0 in ASK
+	cutoff  uint64              // in Unix nanoseconds; in ASK, the coordinator's clock
 	session uint64              // from the receiver's response to ASK; checked by CLOSE and COMMIT
 	groups  []ring.ReplicaGroup // sorted
 
@@ -51,6 +51,9 @@ type response struct {
 	session uint64          // ASK only: identifies this round in CLOSE and COMMIT
 	now     uint64          // the member's clock, in Unix nanoseconds
 	groups  []groupResponse // indexed like request.groups
+
+	// hintsClosed limits the cutoff. It is set in ASK, unless the member owns or rejects all groups.
+	hintsClosed uint64
 }
 
 // groupResponse is the result of a request for one group.
@@ -65,12 +68,12 @@ func newResponse(groups int) response { return response{groups: make([]groupResp
 func (m *response) Wire(c *wire.Codec) {
 	c.Fixed64(&m.session)
 	c.Fixed64(&m.now)
+	c.Uvarint(&m.hintsClosed)
 	for i := range m.groups {
 		group := &m.groups[i]
 		message.WireErrorText(c, &group.rejection)
 		c.Uvarint(&group.timestamps.Closed)
 		c.Uvarint(&group.timestamps.Stable)
 		c.Uvarint(&group.timestamps.Collected)
-		c.Bools(&group.timestamps.Incomplete)
 	}
 }

@@ -58,25 +58,21 @@ func (r *round) run(ctx context.Context, groups []ring.ReplicaGroup) {
 // selectCutoffAndGroups is step 1. It determines the cutoff, and returns the groups that need the
 // remaining steps. It changes no durable state.
 func (r *round) selectCutoffAndGroups(ctx context.Context, groups []ring.ReplicaGroup) (due []ring.ReplicaGroup) {
-	req := request{kind: rpc.GCAsk, groups: groups}
+	req := request{kind: rpc.GCAsk, cutoff: r.config.nowNanos(), groups: groups}
 	for _, group := range groups {
 		req.collected = append(req.collected, r.config.Store.Timestamps(group).Collected)
 	}
-	requests := map[ring.NodeID]request{r.self: req}
-	for _, id := range r.otherMembers() {
-		if r.config.Membership.Alive(id) || len(r.groupsOwnedBy(id, groups)) > 0 {
-			requests[id] = req
-		}
+	requests := map[ring.NodeID]request{}
+	for _, id := range r.allMembers() {
+		requests[id] = req
 	}
 	responses := r.sendAll(ctx, requests)
 
 	r.sessions = make(map[ring.NodeID]uint64)
 	var slowest, fastest ring.NodeID // by their clocks
-	var unresponsive ring.NodeID     // any member that did not respond
 	for _, id := range r.allMembers() {
 		resp, responded := responses[id]
 		if !responded {
-			unresponsive = id
 			continue
 		}
 		r.sessions[id] = resp.session
@@ -95,20 +91,22 @@ func (r *round) selectCutoffAndGroups(ctx context.Context, groups []ring.Replica
 	// no value expires, because of a clock that is ahead.
 	slowestClock := responses[slowest].now
 	r.cutoff = slowestClock - min(slowestClock, uint64(cutoffLag))
+	for _, resp := range responses {
+		if resp.hintsClosed != 0 {
+			r.cutoff = min(r.cutoff, resp.hintsClosed)
+		}
+	}
 	skew := time.Duration(responses[fastest].now - slowestClock)
 
 	for i, group := range groups {
-		highest, incompleteOwner := r.checkOwners(i, group, responses)
+		highest := r.checkOwners(i, group, responses)
 		oldest, hasTombstones := r.oldestTombstone[group]
 		hasGarbage := hasTombstones && oldest <= r.cutoff
-		timestampsNeedRound := highest.Stable > highest.Collected || highest.Closed > r.cutoff || incompleteOwner != ""
+		timestampsNeedRound := highest.Stable > highest.Collected || highest.Closed > r.cutoff
 
 		switch {
 		case r.blocked[group] != "":
 			// Keep the earlier reason.
-		case incompleteOwner != "" && unresponsive != "":
-			r.blocked[group] = fmt.Sprintf("%s does not respond, and may hold the only replica of data that %s has lost: restart it or replace it",
-				r.config.NodeName(unresponsive), r.config.NodeName(incompleteOwner))
 		case highest.Stable <= r.cutoff && (hasGarbage || timestampsNeedRound):
 			due = append(due, group)
 		case hasTombstones && skew > maxClockSkew:
@@ -122,9 +120,8 @@ func (r *round) selectCutoffAndGroups(ctx context.Context, groups []ring.Replica
 }
 
 // checkOwners examines the ASK responses of a group's owners, and blocks the group if one of them was
-// rolled back. It returns the maximum of each timestamp, and an owner that may have lost writes, if
-// there is one. index is the position of the group in the request.
-func (r *round) checkOwners(index int, group ring.ReplicaGroup, responses map[ring.NodeID]response) (highest storage.Timestamps, incompleteOwner ring.NodeID) {
+// rolled back. It returns the maximum of each timestamp. index is the group's position in the request.
+func (r *round) checkOwners(index int, group ring.ReplicaGroup, responses map[ring.NodeID]response) (highest storage.Timestamps) {
 	lowestStable := uint64(math.MaxUint64)
 	var lowestOwner ring.NodeID
 	for _, id := range r.layout.Owners(group.Partition, group.N) {
@@ -141,16 +138,13 @@ func (r *round) checkOwners(index int, group ring.ReplicaGroup, responses map[ri
 			lowestStable = timestamps.Stable
 			lowestOwner = id
 		}
-		if timestamps.Incomplete {
-			incompleteOwner = id
-		}
 	}
 
 	// All owners commit before any collects, so this owner was rolled back and has not noticed yet.
 	if lowestStable < highest.Collected && r.blocked[group] == "" {
 		r.blocked[group] = r.config.NodeName(lowestOwner) + " " + rejectRolledBack
 	}
-	return highest, incompleteOwner
+	return highest
 }
 
 // closeTimestamps is step 2. It stops the owners from creating versions at or below the cutoff.
@@ -220,7 +214,7 @@ func (r *round) sendToOwners(ctx context.Context, kind rpc.ID, groups []ring.Rep
 }
 
 // sendAll sends the requests in parallel, and returns the responses of the nodes that responded. It
-// blocks the groups that a node rejects, and those that an unresponsive node owns.
+// blocks the groups that a node rejects, and all of those for which a node does not respond.
 func (r *round) sendAll(ctx context.Context, requests map[ring.NodeID]request) map[ring.NodeID]response {
 	responses := make(map[ring.NodeID]response, len(requests))
 	var mu sync.Mutex // guards responses and r.blocked
@@ -232,7 +226,7 @@ func (r *round) sendAll(ctx context.Context, requests map[ring.NodeID]request) m
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				r.blockGroups(r.groupsOwnedBy(id, req.groups), fmt.Sprintf("request to %s failed: %v", r.config.NodeName(id), err))
+				r.blockGroups(req.groups, fmt.Sprintf("request to %s failed: %v", r.config.NodeName(id), err))
 				return
 			}
 			responses[id] = resp

@@ -10,7 +10,7 @@ import (
 )
 
 // Status returns a snapshot of garbage collection on this node. It does not set the Refused counter,
-// which anti-entropy maintains. Dead owners are checked at the time of the call, because they may have
+// which anti-entropy maintains. Dead members are checked at the time of the call, because they may have
 // failed or recovered since the last round.
 func (c *Collector) Status() api.Tombstones {
 	layout := c.config.Membership.Layout()
@@ -34,7 +34,7 @@ func (c *Collector) Status() api.Tombstones {
 		case c.config.Disabled:
 			entry.BlockedBy = "garbage collection is disabled"
 		case layout != nil:
-			entry.BlockedBy = cmp.Or(ringChangeBlocker(layout), c.deadOwnerBlocker(layout, group), lastBlockers.describe(group, now))
+			entry.BlockedBy = cmp.Or(ringChangeBlocker(layout), c.deadMemberBlocker(layout, group), lastBlockers.describe(group, now))
 		}
 		if stable := c.config.Store.Timestamps(group).Stable; stable > 0 {
 			age := ageSeconds(stable)
@@ -58,10 +58,10 @@ func ringChangeBlocker(layout *ring.Layout) string {
 	return "a ring change is in progress"
 }
 
-// deadOwnerBlocker returns a message if a dead owner blocks garbage collection of a group, and ""
+// deadMemberBlocker returns a message if a dead member blocks garbage collection of a group, and ""
 // otherwise.
-func (c *Collector) deadOwnerBlocker(layout *ring.Layout, group ring.ReplicaGroup) string {
-	for _, id := range layout.Owners(group.Partition, group.N) {
+func (c *Collector) deadMemberBlocker(layout *ring.Layout, group ring.ReplicaGroup) string {
+	for _, id := range layout.PreferenceList(group.Partition) {
 		if c.isAlive(id) {
 			continue
 		}

@@ -53,9 +53,9 @@ type Config struct {
 	Throttle pacing.Throttle                 // makes sending and receiving yield to client requests
 	Sync     func(ctx context.Context) error // waits until all earlier merges are on disk
 
-	// MustOffer reports whether reference hints and object hints must be delivered through Offer, because
+	// MustOffer reports whether all hints must be delivered through Offer, because
 	// the recipient could mistake their versions for garbage collected ones.
-	MustOffer func() (references, objects bool, err error)
+	MustOffer func() (bool, error)
 
 	// Offer delivers objects, and saves those that the recipient cannot merge safely. For each object, it
 	// returns why the hint must be kept, or "". It is required if MustOffer is set.

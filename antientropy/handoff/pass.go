@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 const (
@@ -321,18 +322,25 @@ func (p *deliveryPass) splitByMethod(hints []*hint) (toOffer, toPush []*hint, er
 	if p.config.MustOffer == nil {
 		return nil, hints, nil
 	}
-	references, objects, err := p.config.MustOffer()
+	all, err := p.config.MustOffer()
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, h := range hints {
-		if h.own && references || !h.own && objects {
+		if all || !h.own && hasFallbackVersion(h.Data) {
 			toOffer = append(toOffer, h)
 		} else {
 			toPush = append(toPush, h)
 		}
 	}
 	return toOffer, toPush, nil
+}
+
+// hasFallbackVersion reports whether a fallback replica has created a version of an object. If that replica had
+// neither a closed timestamp nor a correct clock, the owners must not take the version for a collected one.
+func hasFallbackVersion(encoded []byte) bool {
+	object, _ := vclock.DecodeObject(encoded) // the recipient reports errors
+	return slices.ContainsFunc(object.Siblings, func(s vclock.Sibling) bool { return s.Dot.Actor.IsFallback() })
 }
 
 // sendMethod makes one request. For each object, it returns why it was not accepted, or "".

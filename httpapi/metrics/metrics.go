@@ -76,6 +76,7 @@ var eventCounters = map[quorum.Event]Definition{
 	quorum.EventHint:            Hints.Counter("rondo_hints_stored_total", "Hints stored for unavailable replicas by writes that this node coordinated."),
 	quorum.EventHintFailed:      Hints.Counter("rondo_hints_failed_total", "Hints that could not be stored. Anti-entropy repairs the affected keys."),
 	quorum.EventFallbackWrite:   Hints.Counter("rondo_fallback_writes_total", "Sloppy writes acknowledged by a fallback replica in place of an owner."),
+	quorum.EventOwnerlessWrite:  Hints.Counter("rondo_ownerless_writes_total", "Sloppy writes that this node coordinated as a fallback replica, because no owner could."),
 	quorum.EventFallbackRead:    Hints.Counter("rondo_fallback_reads_total", "Responses to sloppy reads from a fallback replica in place of an owner."),
 
 	// The events of DynamoDB's API.

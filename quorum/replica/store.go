@@ -84,6 +84,9 @@ type Local interface {
 	// After an error for which message.NotApplied is true, nothing was stored.
 	AddHint(target ring.NodeID, key ring.Key, object []byte) error
 
+	// UpdateHint is Update for the object that this node keeps for target as a fallback replica.
+	UpdateHint(target ring.NodeID, key ring.Key, fn storage.HintUpdate) (object []byte, err error)
+
 	// MergedHintedObject returns the merge of the objects of key that are kept for other nodes,
 	// without this node's own replica. It returns nil and 0 if there are none.
 	MergedHintedObject(key ring.Key) (object []byte, digest uint64, err error)

@@ -34,7 +34,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("metadata recovering-masks", MetaRecoveringMasks),
 		golden.Constant("metadata closed", MetaClosed),
 		golden.Constant("metadata stable", MetaStable),
-		golden.Constant("metadata incomplete", MetaIncompleteBefore),
+		golden.Constant("metadata hints closed", MetaHintsClosed),
 		golden.Constant("metadata promise", MetaPromise),
 		golden.Constant("metadata waiver", MetaWaiver),
 		golden.Constant("metadata replica-count", MetaReplicaCount),

@@ -38,13 +38,12 @@ const (
 	// MetaClosed + group holds the group's closed timestamp(8).
 	MetaClosed = "fence/"
 
+	// MetaHintsClosed holds the closed timestamp(8) for versions that are created in hints.
+	MetaHintsClosed = "hints-closed"
+
 	// MetaStable + group holds the group's stable(8) and collected(8) timestamps. It is deleted in
 	// the batch that excludes the group from read quorums.
 	MetaStable = "mark/"
-
-	// MetaIncompleteBefore holds a timestamp(8). Groups with an earlier collected timestamp may have
-	// lost versions since they were last collected.
-	MetaIncompleteBefore = "forgot"
 
 	// MetaPromise + group holds the group's Paxos promise; see EncodePromise.
 	MetaPromise = "promise/"

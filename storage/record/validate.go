@@ -34,6 +34,7 @@ var metadataSizes = []struct {
 	size   int
 }{
 	{MetaClosed, 8},
+	{MetaHintsClosed, 8},
 	{MetaStable, 16},
 	{MetaWaiver, 8},
 	{MetaTreeGeneration, 16},

@@ -11,6 +11,17 @@ import (
 // what happens otherwise).
 type Actor uint64
 
+// fallbackPrefix is the first 16 bits of the actors of fallback replicas. It does no harm if an incarnation
+// happens to have it too.
+const fallbackPrefix = 0xfa11
+
+// FallbackActor returns the actor of a fallback replica for a random number. It must be unique only among
+// the actors of one key.
+func FallbackActor(random uint64) Actor { return Actor(fallbackPrefix<<48 | random>>16) }
+
+// IsFallback reports whether the actor may be that of a fallback replica.
+func (a Actor) IsFallback() bool { return a>>48 == fallbackPrefix }
+
 // Dot identifies one write: the Counter-th write of one key by Actor. Counters are per key and start
 // at 1. The zero Dot identifies no write.
 type Dot struct {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -40,17 +41,7 @@ func (s *Store) withoutCollected(key ring.Key, known vclock.Clock, versions []vc
 func (s *Store) Timestamps(group ring.ReplicaGroup) storage.Timestamps {
 	s.Lock()
 	defer s.Unlock()
-	ts := s.GroupTimestamps[group]
-	ts.Incomplete = ts.Collected < s.incompleteBelow
-	return ts
-}
-
-// MarkIncomplete makes Timestamps report that versions may have been lost. It does not take the lock.
-func (s *Store) MarkIncomplete() {
-	for _, ts := range s.GroupTimestamps {
-		s.incompleteBelow = max(s.incompleteBelow, ts.Collected)
-	}
-	s.incompleteBelow++
+	return s.GroupTimestamps[group]
 }
 
 // set durably raises one timestamp, which also makes all earlier writes durable.
@@ -74,6 +65,9 @@ func (s *Store) set(what string, groups []ring.ReplicaGroup, raise func(*storage
 func (s *Store) SetClosed(groups []ring.ReplicaGroup, at uint64) error {
 	return s.set("closed", groups, func(ts *storage.Timestamps) { ts.Closed = max(ts.Stable, at) })
 }
+
+// CloseHints succeeds, because this store creates no versions in hints.
+func (s *Store) CloseHints(at uint64, _ time.Duration) (uint64, error) { return at, nil }
 
 // SetStable raises the stable timestamp. It fails beyond the closed one.
 func (s *Store) SetStable(groups []ring.ReplicaGroup, at uint64) error {

@@ -57,12 +57,11 @@ type Store struct {
 	Merges, Reads, LeafReads atomic.Int64
 	MergedSinceSync          atomic.Bool // also set by a merge that changes nothing
 
-	metadata        map[string][]byte
-	trees           map[ring.ReplicaGroup]map[int]uint64 // the nonzero hashes, by leaf
-	keysByLeaf      map[int]map[ring.Key]bool
-	counterFloor    uint64 // the highest counter of Actor in a dropped object
-	incompleteBelow uint64 // groups with a lower collected timestamp may have lost writes
-	hintVersion     uint64
+	metadata     map[string][]byte
+	trees        map[ring.ReplicaGroup]map[int]uint64 // the nonzero hashes, by leaf
+	keysByLeaf   map[int]map[ring.Key]bool
+	counterFloor uint64 // the highest counter of Actor in a dropped object
+	hintVersion  uint64
 }
 
 // New returns an empty store whose buckets have three replicas.
@@ -276,7 +275,6 @@ func (s *Store) restartWith(objects map[ring.Key][]byte, actor vclock.Actor) {
 	clear(s.Unsynced)
 	s.Actor = actor
 	s.counterFloor = 0
-	s.MarkIncomplete()
 }
 
 // Snapshot returns the state that Restore takes.
