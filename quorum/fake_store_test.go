@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -83,6 +84,27 @@ func (s *memStore) AddHint(target ring.NodeID, key ring.Key, object []byte) erro
 	s.hints[name] = slices.Clone(object)
 	s.held[key.Bucket] = s.held[key.Bucket] || object != nil
 	return nil
+}
+
+// UpdateHint uses a new actor for every write, so no dot repeats.
+func (s *memStore) UpdateHint(target ring.NodeID, key ring.Key, update storage.HintUpdate) ([]byte, error) {
+	encoded, _, err := s.MergedHintedObject(key)
+	if err != nil {
+		return nil, err
+	}
+	var hinted vclock.Object
+	if encoded != nil {
+		hinted, err = vclock.DecodeObject(encoded)
+		if err != nil {
+			return nil, err
+		}
+	}
+	updated, err := update(hinted, vclock.FallbackActor(rand.Uint64()), 0)
+	if err != nil {
+		return nil, err
+	}
+	encoded = vclock.AppendObject(nil, updated)
+	return encoded, s.AddHint(target, key, encoded)
 }
 
 func (s *memStore) MergedHintedObject(key ring.Key) ([]byte, uint64, error) {
@@ -489,7 +511,3 @@ func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func
 func (s *memStore) WaivedBelow(ring.Key) register.Ballot { return register.Ballot(s.waived.Load()) }
 
 func (s *memStore) SectorDigests([]int, int) ([]api.SectorDigest, uint64, bool) { return nil, 0, false }
-
-func (s *memStore) UpdateHint(ring.NodeID, ring.Key, storage.HintUpdate) ([]byte, error) {
-	return nil, errNoResponse // only the simulation in package node covers writes without an owner
-}

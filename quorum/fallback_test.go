@@ -122,17 +122,18 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 				assert.Equal(t, []string{"new"}, values(got.Object), "through node %d", by.number())
 				assert.Equal(t, 2, got.Receipt.Fallbacks, "through node %d", by.number())
 				assert.Zero(t, got.Receipt.Repaired, "through node %d", by.number())
-				if dead {
-					_, err = by.coordinator.Put(t.Context(), key, text("nobody"), WriteOptions{Sloppy: Yes})
-					e := errorOf(t, err, api.CodeQuorumUnavailable)
-					assert.Equal(t, api.NotApplied, e.Outcome, "without any owner")
-					assert.Contains(t, e.Detail, "must coordinate", "without any owner")
-				}
+			}
+			want := "new"
+			if dead {
+				want = "without an owner"
+				put, err := nodes[5].coordinator.Put(t.Context(), key, text(want), WriteOptions{Sloppy: Yes, W: request.All})
+				require.NoError(t, err)
+				assert.Equal(t, 3, put.Receipt.Fallbacks)
 			}
 			c.back(nodes...)
 			c.deliver()
 			for _, n := range nodes[:3] {
-				assert.Equal(t, []string{"new"}, values(n.store.object(key)), "owner %d after hinted handoff", n.number())
+				assert.Equal(t, []string{want}, values(n.store.object(key)), "owner %d after hinted handoff", n.number())
 			}
 		})
 	}
