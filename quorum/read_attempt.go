@@ -176,19 +176,24 @@ func (a *readAttempt) awaitQuorum(ctx context.Context) *request.Error {
 func (a *readAttempt) sendFollowUpRequests(ctx context.Context) quorumProgress {
 	for {
 		verdict := a.tally.Verdict()
+		needsOwner := verdict == tally.Won && a.target.absenceNeedsOwner && a.tally.AbsenceUnconfirmed()
 		switch {
-		case a.outOfMemory, verdict == tally.Won:
+		case a.outOfMemory, verdict == tally.Won && !needsOwner:
 			return quorumProgress{verdict: tally.Won}
 		case verdict == tally.NeedsFetch && !a.repairsItself:
 			a.digestMismatch = true
 			return quorumProgress{verdict: tally.Won}
-		case verdict == tally.NeedsFetch:
+		case verdict == tally.NeedsFetch, needsOwner && a.tally.ReplicasToFetch() != 0:
 			a.fetchUnknownObjects(ctx)
 			continue
 		}
 
 		p := a.progress()
 		p.verdict = verdict
+		if needsOwner { // any owner can still decide the read, and so can a fallback replica with a hint
+			p.verdict = tally.Pending
+			p.needRequests = a.tally.Owners.Replicas
+		}
 		outOfOwners := verdict == tally.Lost || p.needRequests != 0 && a.replacementReplica(p) < 0
 		if !outOfOwners || !a.askFallbacks(ctx) {
 			return p

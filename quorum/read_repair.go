@@ -25,11 +25,12 @@ type readRepairs struct {
 
 // readRepairKey identifies reads that can share a repair.
 type readRepairKey struct {
-	key         ring.Key
-	ringVersion uint64
-	need        tally.RequiredQuorums
-	sloppy      bool
-	level       request.Level // see syncsRepairs
+	key               ring.Key
+	ringVersion       uint64
+	need              tally.RequiredQuorums
+	sloppy            bool
+	absenceNeedsOwner bool
+	level             request.Level // see syncsRepairs
 }
 
 // readRepair is one shared, repairing read. It starts after all reads that wait for it, so its
@@ -82,7 +83,7 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 // enqueueReadRepair returns a repair of the target's key that has not started yet. It creates one
 // if needed.
 func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target, level request.Level) (_ *readRepair, isNew bool) {
-	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, level: level}
+	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, absenceNeedsOwner: t.absenceNeedsOwner, level: level}
 	c.readRepairs.mu.Lock()
 	defer c.readRepairs.mu.Unlock()
 	previous := c.readRepairs.latest[key]

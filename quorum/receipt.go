@@ -187,6 +187,9 @@ func (a *readAttempt) quorumError(ctxErr error) *request.Error {
 	failed := a.failedReplicas(ctxErr)
 	short := a.target.shortfall(a.tally.RequiredQuorums, a.tally.ObjectKnown)
 	detail := short.explain("the read", failed) + a.target.unreachableRegionAdvice(short, a.options.replicaUse())
+	if a.tally.Verdict() == tally.Won {
+		detail = "the fallback replicas do not have the key, and only an owner can tell whether it exists, but " + describeFailures(failed)
+	}
 	return a.newError(missingQuorumCode(a.results, ctxErr), ctxErr, failed, detail)
 }
 

@@ -40,6 +40,10 @@ type target struct {
 	// sloppy means that fallback replicas may replace owners that are down.
 	sloppy bool
 
+	// absenceNeedsOwner means that a read fails if it reaches only fallback replicas that have nothing.
+	// It is false for the reads of a write, which then has nothing to replace.
+	absenceNeedsOwner bool
+
 	// need is the quorum that the operation's consistency level requires.
 	need tally.RequiredQuorums
 }
@@ -149,6 +153,7 @@ func (c *Coordinator) readTarget(key ring.Key, options ReadOptions) (target, *re
 
 	t.restrictToReadable(c.self)
 	t.sloppy = options.Sloppy.Or(t.bucket.Sloppy)
+	t.absenceNeedsOwner = t.sloppy && options.replicaUse() == replica.ForRead
 	t.region = cmp.Or(options.region, t.region)
 	if t.bucket.Linearizable {
 		if e := checkLinearizableRead(&t, &options); e != nil {
