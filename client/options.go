@@ -65,7 +65,7 @@ func (o *Options) checkListing(call string) error {
 func (o *Options) checkWatch() error {
 	const call = "Watch"
 	if o.Sloppy != nil {
-		return unsupportedOptionError(call, "Sloppy", "leave it out; the bucket's settings decide that")
+		return unsupportedOptionError(call, "Sloppy", "leave it out; a watch never reads from fallback replicas")
 	}
 	return o.checkListing(call)
 }

@@ -103,7 +103,7 @@ func (p *Purger) addMissingSiblings(ctx context.Context, bucket, name string, va
 
 	bucketID, _ := p.config.Buckets.Resolve(bucket)
 	key := ring.NewKey(bucketID, name)
-	existing, err := p.config.Coordinator.Get(ctx, key, quorum.ReadOptions{})
+	existing, err := p.config.Coordinator.Get(ctx, key, quorum.ReadOptions{Sloppy: quorum.No})
 	if err != nil {
 		return false, fmt.Errorf("read from %s: %w", bucket, err)
 	}
@@ -116,7 +116,7 @@ func (p *Purger) addMissingSiblings(ctx context.Context, bucket, name string, va
 			continue
 		}
 		value.Value = bytes.Clone(value.Value) // a write that fails may still be using its bytes
-		_, err := p.config.Coordinator.Put(ctx, key, request.RestoreValue([]vclock.Sibling{value}, 0), quorum.WriteOptions{EmptyContext: true})
+		_, err := p.config.Coordinator.Put(ctx, key, request.RestoreValue([]vclock.Sibling{value}, 0), quorum.WriteOptions{EmptyContext: true, Sloppy: quorum.No})
 		if err != nil {
 			return false, fmt.Errorf("write to %s: %w", bucket, err)
 		}

@@ -173,7 +173,8 @@ func isInvalidRead(err error) bool {
 func (s *watchStream) sendKey(ctx context.Context, key string) error {
 	memory := s.call.Memory.NewSibling()
 	defer memory.Release()
-	options := quorum.ReadOptions{R: s.level, Memory: &memory}
+	// A sloppy read could miss the change, and no further notification would correct that.
+	options := quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: &memory}
 	result, err := s.handlers.readForWatcher(ctx, s.call, key, options)
 	if err != nil {
 		return err
