@@ -131,8 +131,11 @@ func TestCorruptionFoundWhileOpening(t *testing.T) {
 	require.NoError(t, s.db.Put(record.AppendHintKey(nil, "n2", testKey(1)), []byte("cut"), nil))
 	mustClose(t, s)
 	unclean(t, cfg.Dir)
-	remove := live.Inject(func(op memdisk.Op, _ storage.FileDesc) error {
-		if op == memdisk.OpSync && strings.Contains(string(debug.Stack()), "markIncomplete") {
+	delayed := false
+	remove := live.Inject(func(memdisk.Op, storage.FileDesc) error {
+		// Open loads the indexes after it has started to count the hints.
+		if strings.Contains(string(debug.Stack()), "(*FieldIndexes).load(") {
+			delayed = true
 			for range 5000 {
 				if identityOf(t, cfg.Dir).Salvage != nil {
 					break
@@ -144,6 +147,7 @@ func TestCorruptionFoundWhileOpening(t *testing.T) {
 	})
 	s = mustOpen(t, cfg)
 	remove()
+	require.True(t, delayed, "Open must wait for the finding")
 	brokenBy(t, s)
 	mustClose(t, s)
 	s = mustOpen(t, cfg)

@@ -51,7 +51,7 @@ func TestOpensPinnedDirectory(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "value", string(v))
 	if got, want := s.Tombstones().Timestamps(ring.ReplicaGroup{Partition: 1, N: 3}),
-		(Timestamps{Closed: 100, Stable: 90, Collected: 1, Incomplete: true}); got != want {
+		(Timestamps{Closed: 100, Stable: 90, Collected: 1}); got != want {
 		t.Errorf("timestamps %+v, want %+v", got, want)
 	}
 	assert.Equal(t, []ring.ReplicaGroup{{Partition: 7, N: 5}}, s.Recovery().RecoveringGroups())

@@ -33,14 +33,7 @@ func TestTimestamps(t *testing.T) {
 		require.Equal(t, stable, got.Stable, "timestamps of %v", c)
 		require.Equal(t, collected, got.Collected, "timestamps of %v", c)
 	}
-	forgot := func(c ring.ReplicaGroup, want bool) {
-		t.Helper()
-		if s.Tombstones().Timestamps(c).Incomplete != want {
-			t.Fatalf("marks of %v: %+v, may have forgotten something: want %v", c, s.Tombstones().Timestamps(c), want)
-		}
-	}
 	want(a, 0, 0, 0)
-	forgot(a, false)
 	wantErr(s.Tombstones().SetStable(both, 10), ErrRoundAborted) // not closed
 	wantErr(s.Tombstones().SetClosed(both, 10), nil)
 	wantErr(s.Tombstones().SetStable(both, 11), ErrRoundAborted)
@@ -73,20 +66,17 @@ func TestTimestamps(t *testing.T) {
 	defer func() { mustClose(t, s) }()
 	want(a, 15, 15, 10)
 	want(b, 10, 10, 10)
-	forgot(a, true) // it did not stop cleanly
 	// the closed timestamp is of another run
 	wantErr(s.Tombstones().SetStable([]ring.ReplicaGroup{a}, 20), ErrRoundAborted)
 	wantErr(s.Tombstones().SetCollected([]ring.ReplicaGroup{a}, 15), nil)
 	wantErr(s.Tombstones().SetClosed([]ring.ReplicaGroup{a}, 20), nil)
 	wantErr(s.Tombstones().SetStable([]ring.ReplicaGroup{a}, 20), nil)
 	want(a, 20, 20, 15)
-	forgot(a, false) // collected since
 
 	// A recovering group keeps only its closed timestamp, and leaves the current round.
 	wantErr(s.Tombstones().SetClosed(both, 40), nil)
 	wantErr(s.Recovery().SetState([]ring.ReplicaGroup{a}, Recovering, "test"), nil)
 	want(a, 40, 0, 0)
-	forgot(a, true)
 	wantErr(s.Tombstones().SetStable([]ring.ReplicaGroup{a}, 40), ErrRoundAborted)
 	wantErr(s.Tombstones().SetCollected([]ring.ReplicaGroup{a}, 15), ErrRoundAborted)
 	wantErr(s.Tombstones().SetStable([]ring.ReplicaGroup{b}, 40), nil)

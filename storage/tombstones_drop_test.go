@@ -138,7 +138,7 @@ func TestTransferResetsTimestampsAgain(t *testing.T) {
 	mustClose(t, s)
 	s = mustOpen(t, after)
 	defer mustClose(t, s)
-	assert.Equal(t, Timestamps{Closed: 9, Incomplete: true}, s.Tombstones().Timestamps(c[0]), "after a crash")
+	assert.Equal(t, Timestamps{Closed: 9}, s.Tombstones().Timestamps(c[0]), "after a crash")
 	assert.False(t, s.Recovery().CountsInReadQuorum(c[0]), "after a crash")
 	assert.Empty(t, s.Stats().DataLoss, "after a crash")
 	assert.True(t, s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: 4, N: 3}), "another replica group has stopped serving")
