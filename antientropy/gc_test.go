@@ -125,41 +125,74 @@ func TestCollectLateHint(t *testing.T) {
 
 func TestCollectWaitsForRequiredNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, who := range []string{
-			"an owner", "a fallback", "a fallback, and an owner forgot something",
+		for who, reason := range map[string]string{
+			"an owner":   " is dead and may still hold deleted values",
+			"a fallback": " is dead and may hold sloppy writes as a fallback replica",
 		} {
 			p, owners, _ := deleted(t, 4)
-			away, want := owners[2], " is dead and may still hold deleted values"
-			if who != "an owner" {
-				away, want =
-					p.others(key)[0], " does not respond, and may hold the only replica of data that n"
-				if who != "a fallback" {
-					owners[1].store.MarkIncomplete()
-				}
+			away := owners[2]
+			if who == "a fallback" {
+				away = p.others(key)[0]
 			}
 			p.setDown(away.id, true)
 			for range 20 {
 				time.Sleep(24 * time.Hour)
 				owners[0].round(t.Context())
 			}
-			if who == "a fallback" { // a non-owner holds nothing that an owner lacks
-				assert.Zero(t, stored(owners), "%s away", who)
-				assert.Empty(t, owners[0].blocker(), "%s away", who)
-				continue
-			}
-			want = away.config.NodeName(away.id) + want
-			got := owners[0].gc.Status()
 			require.Equal(t, 3, stored(owners), "%s away", who)
-			require.Contains(t, got.BlockedBy, want, "%s away", who)
-			require.Contains(t, got.Partitions[0].BlockedBy, want, "%s away", who)
-			if got := owners[1].blocker(); who == "an owner" && !strings.Contains(got, want) {
-				t.Errorf("%s away: blocker on another owner: got %q, want it to contain %q", who, got, want)
+			name := away.config.NodeName(away.id)
+			for _, owner := range owners[:2] {
+				got := owner.gc.Status()
+				assert.Equal(t, name, got.BlockingMember)
+				assert.Contains(t, got.BlockedBy, name+reason)
+				assert.Contains(t, got.Partitions[0].BlockedBy, name+reason)
 			}
 			p.setDown(away.id, false)
 			owners[0].round(t.Context())
 			assert.Zero(t, stored(owners), "%s back", who)
 			assert.Empty(t, owners[0].blocker(), "%s back", who)
 		}
+	})
+}
+
+// Gossip may not have noticed yet that it is cut off.
+func TestCollectWaitsForAFallbackThatDoesNotRespond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, owners, _ := deleted(t, 4)
+		fallback := p.others(key)[0]
+		p.interfere = func(m envelope) interference { return interference{lost: m.to == fallback.id} }
+		owners[0].round(t.Context())
+		assert.Equal(t, 3, stored(owners))
+		assert.Equal(t, fallback.config.NodeName(fallback.id), owners[0].gc.Status().BlockingMember)
+	})
+}
+
+// A fallback replica may still create versions after the closed timestamp of its hints.
+func TestCollectStopsAtTheClosedTimestampOfHints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, owners, _ := deleted(t, 4)
+		fallback := p.others(key)[0]
+		fallback.store.CloseHintsLag = 8 * time.Second
+		owners[0].round(t.Context())
+		require.Equal(t, 3, stored(owners), "the tombstone is only 5 s old")
+
+		time.Sleep(5 * time.Second)
+		closed := uint64(time.Now().Add(-8 * time.Second).UnixNano())
+		owners[0].round(t.Context())
+		assert.Zero(t, stored(owners))
+		assert.Equal(t, closed, owners[0].store.Timestamps(owners[0].store.Group(key)).Collected)
+	})
+}
+
+func TestCollectWaitsForAFallbackThatCannotCloseItsHints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, owners, _ := deleted(t, 4)
+		fallback := p.others(key)[0]
+		fallback.store.SyncErr = assert.AnError
+		owners[0].round(t.Context())
+		assert.Equal(t, 3, stored(owners))
+		assert.Contains(t, owners[0].blocker(), "cannot store the timestamp")
+		assert.Equal(t, fallback.config.NodeName(fallback.id), owners[0].gc.Status().BlockingMember)
 	})
 }
 

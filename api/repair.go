@@ -53,6 +53,9 @@ type Tombstones struct {
 	// Refused counts late versions that were rejected because they had already been collected.
 	Refused    uint64                `json:"refused"`
 	Partitions []TombstonesPartition `json:"partitions"` // those that hold any
+
+	// BlockingMember is the name of the member that BlockedBy is about, if there is one.
+	BlockingMember string `json:"blocking_member,omitempty"`
 }
 
 // TombstonesSummary counts the tombstones awaiting garbage collection.

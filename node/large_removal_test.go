@@ -89,7 +89,7 @@ func TestLargeDeadMemberIsRemoved(t *testing.T) {
 	inLarge(t, func(t *testing.T, c *large) {
 		c.each("PUT", 60)
 		dead, apart := c.loseOne()
-		c.crash(apart, false) // collection now waits for the dead member in the partitions of this one too
+		c.crash(apart, false)
 		fresh := c.hosts[c.nodes]
 		for _, h := range []*simHost{apart, fresh} {
 			require.NoError(t, c.boot(h))

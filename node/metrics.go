@@ -553,6 +553,6 @@ var tombstoneMetrics = metrics.Table[api.Tombstones]{
 		func(t api.Tombstones) any { return t.Collected }),
 	metrics.Value(metrics.Tombstones.Counter("rondo_tombstones_refused_total", "Late versions rejected because they had already been garbage collected."),
 		func(t api.Tombstones) any { return t.Refused }),
-	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_blocked", "1 while garbage collection is blocked, else 0. GET /v1/tombstones gives the reason."),
-		func(t api.Tombstones) any { return t.BlockedBy != "" }),
+	metrics.Series(metrics.Tombstones.Gauge("rondo_tombstones_blocked", "1 while garbage collection is blocked, else 0. The label member names the member that blocks it, if any. GET /v1/tombstones gives the reason."),
+		func(t api.Tombstones, emit metrics.Emit) { emit(t.BlockedBy != "", "member", t.BlockingMember) }),
 }

@@ -239,12 +239,12 @@ func TestRejoinSavesHintedObjects(t *testing.T) {
 	})
 }
 
-// The fallback replica stays a member, but is down during garbage collection.
+// The fallback replica stays a member, so garbage collection waits while it is down.
 func TestRejoinSavesOrphanedHints(t *testing.T) {
 	race.SkipSlow(t)
 	for name, test := range map[string]struct {
 		coordinatorLost bool
-		leaves          bool // the fallback replica leaves before it can save anything
+		leaves          bool // the fallback replica leaves before it has delivered anything
 		want            string
 	}{
 		"coordinator removed": {coordinatorLost: true, want: "1"},
@@ -284,12 +284,8 @@ func TestRejoinSavesOrphanedHints(t *testing.T) {
 				} else {
 					a.do("start n5", "wait 30s")
 				}
-				a.wantOnlyValue("b", keys, keyNotFound)
-				a.wantOnlyValue("b~recovered", keys, test.want)
-				a.wantRecoveredEvent("b", test.coordinatorLost)
-
-				// Events are not replicated.
-				a.do("crash n5", "wait 20s")
+				a.wantOnlyValue("b", keys, test.want)
+				a.wantOnlyValue("b~recovered", keys, keyNotFound)
 				a.wantRecoveredEvent("b", false)
 			})
 		})

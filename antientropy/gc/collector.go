@@ -185,10 +185,10 @@ func (c *Collector) RunRounds(ctx context.Context) {
 	}
 	c.trackChanges(layout)
 	due := slices.DeleteFunc(c.dueGroups(layout, oldest), func(group ring.ReplicaGroup) bool {
-		return c.deadMemberBlocker(layout, group) != ""
+		return c.deadMemberBlocker(layout, group).reason != ""
 	})
 
-	blocked := make(map[ring.ReplicaGroup]string)
+	blocked := make(map[ring.ReplicaGroup]blocker)
 	for batch := range slices.Chunk(due, maxGroupsPerRound) {
 		if ctx.Err() != nil {
 			return

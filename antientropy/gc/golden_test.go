@@ -17,8 +17,8 @@ func TestGoldenSamples(t *testing.T) {
 		golden.WireInto("close", request{kind: rpc.GCClose, cutoff: 9, session: 7, groups: groups}, request{kind: rpc.GCClose}),
 		golden.WireInto("commit", request{kind: rpc.GCCommit, cutoff: 9, session: 7, groups: groups}, request{kind: rpc.GCCommit}),
 		golden.WireInto("collect", request{kind: rpc.GCCollect, cutoff: 9, groups: groups}, request{kind: rpc.GCCollect}),
-		golden.WireInto("response", response{session: 7, now: 8, groups: []groupResponse{
-			{timestamps: storage.Timestamps{Closed: 300, Stable: 2, Collected: 1, Incomplete: true}},
+		golden.WireInto("response", response{session: 7, now: 8, hintsClosed: 6, groups: []groupResponse{
+			{timestamps: storage.Timestamps{Closed: 300, Stable: 2, Collected: 1}},
 			{rejection: "no"},
 		}}, newResponse(2)),
 	)

@@ -22,8 +22,8 @@ var (
 		rpc.GCCollect: {kind: rpc.GCCollect, cutoff: 9, groups: someGroups},
 	}
 	sampleResponse = response{
-		7, 8, []groupResponse{
-			{timestamps: storage.Timestamps{Closed: 300, Stable: 2, Collected: 1, Incomplete: true}}, {rejection: "no"},
+		session: 7, now: 8, hintsClosed: 6, groups: []groupResponse{
+			{timestamps: storage.Timestamps{Closed: 300, Stable: 2, Collected: 1}}, {rejection: "no"},
 		},
 	}
 )

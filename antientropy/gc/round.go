@@ -28,8 +28,8 @@ const (
 type round struct {
 	*Collector
 	layout          *ring.Layout
-	oldestTombstone map[ring.ReplicaGroup]uint64 // timestamp, for groups with local tombstones
-	blocked         map[ring.ReplicaGroup]string // groups that have dropped out, with the reason
+	oldestTombstone map[ring.ReplicaGroup]uint64  // timestamp, for groups with local tombstones
+	blocked         map[ring.ReplicaGroup]blocker // groups that have dropped out
 
 	// These are set by the ASK step.
 	cutoff   uint64                 // in Unix nanoseconds
@@ -48,7 +48,7 @@ func (r *round) run(ctx context.Context, groups []ring.ReplicaGroup) {
 			return
 		}
 		if message.CheckRingVersion(r.config.Membership.Layout(), r.layout.Version()) != nil {
-			r.blockGroups(groups, reasonRingChanged)
+			r.blockGroups(groups, blocker{reason: reasonRingChanged})
 			return
 		}
 		step(ctx, groups)
@@ -56,7 +56,7 @@ func (r *round) run(ctx context.Context, groups []ring.ReplicaGroup) {
 }
 
 // selectCutoffAndGroups is step 1. It determines the cutoff, and returns the groups that need the
-// remaining steps. It changes no durable state.
+// remaining steps.
 func (r *round) selectCutoffAndGroups(ctx context.Context, groups []ring.ReplicaGroup) (due []ring.ReplicaGroup) {
 	req := request{kind: rpc.GCAsk, cutoff: r.config.nowNanos(), groups: groups}
 	for _, group := range groups {
@@ -105,13 +105,14 @@ func (r *round) selectCutoffAndGroups(ctx context.Context, groups []ring.Replica
 		timestampsNeedRound := highest.Stable > highest.Collected || highest.Closed > r.cutoff
 
 		switch {
-		case r.blocked[group] != "":
+		case r.blocked[group].reason != "":
 			// Keep the earlier reason.
 		case highest.Stable <= r.cutoff && (hasGarbage || timestampsNeedRound):
 			due = append(due, group)
 		case hasTombstones && skew > maxClockSkew:
-			r.blocked[group] = fmt.Sprintf("the clocks of %s and %s are %s apart: fix the incorrect clock",
+			reason := fmt.Sprintf("the clocks of %s and %s are %s apart: fix the incorrect clock",
 				r.config.NodeName(slowest), r.config.NodeName(fastest), skew.Round(time.Second))
+			r.blocked[group] = blocker{reason: reason}
 		case highest.Stable <= r.cutoff && r.hasUnstableWrites(group):
 			due = append(due, group)
 		}
@@ -141,8 +142,8 @@ func (r *round) checkOwners(index int, group ring.ReplicaGroup, responses map[ri
 	}
 
 	// All owners commit before any collects, so this owner was rolled back and has not noticed yet.
-	if lowestStable < highest.Collected && r.blocked[group] == "" {
-		r.blocked[group] = r.config.NodeName(lowestOwner) + " " + rejectRolledBack
+	if lowestStable < highest.Collected && r.blocked[group].reason == "" {
+		r.blocked[group] = blocker{lowestOwner, r.config.NodeName(lowestOwner) + " " + rejectRolledBack}
 	}
 	return highest
 }
@@ -182,7 +183,7 @@ func (r *round) exchangeWith(ctx context.Context, owner ring.NodeID, groups []ri
 		return
 	}
 	for group, reason := range r.config.Exchange(ctx, owner, groups) {
-		r.blocked[group] = fmt.Sprintf("exchange with %s: %s", r.config.NodeName(owner), cmp.Or(reason, "not equal"))
+		r.blocked[group] = blocker{owner, fmt.Sprintf("exchange with %s: %s", r.config.NodeName(owner), cmp.Or(reason, "not equal"))}
 	}
 }
 
@@ -226,13 +227,13 @@ func (r *round) sendAll(ctx context.Context, requests map[ring.NodeID]request) m
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				r.blockGroups(req.groups, fmt.Sprintf("request to %s failed: %v", r.config.NodeName(id), err))
+				r.blockGroups(req.groups, blocker{id, fmt.Sprintf("request to %s failed: %v", r.config.NodeName(id), err)})
 				return
 			}
 			responses[id] = resp
 			for i, group := range req.groups {
 				if rejection := resp.groups[i].rejection; rejection != "" {
-					r.blocked[group] = r.config.NodeName(id) + " " + rejection
+					r.blocked[group] = blocker{id, r.config.NodeName(id) + " " + rejection}
 				}
 			}
 		})
@@ -250,16 +251,16 @@ func (r *round) send(ctx context.Context, to ring.NodeID, req request) (response
 }
 
 // blockGroups removes groups from the round.
-func (r *round) blockGroups(groups []ring.ReplicaGroup, reason string) {
+func (r *round) blockGroups(groups []ring.ReplicaGroup, by blocker) {
 	for _, group := range groups {
-		r.blocked[group] = reason
+		r.blocked[group] = by
 	}
 }
 
 // unblockedGroups returns a new slice with the groups that are still in the round.
 func (r *round) unblockedGroups(groups []ring.ReplicaGroup) []ring.ReplicaGroup {
 	return slices.DeleteFunc(slices.Clone(groups), func(group ring.ReplicaGroup) bool {
-		return r.blocked[group] != ""
+		return r.blocked[group].reason != ""
 	})
 }
 

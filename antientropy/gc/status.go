@@ -34,7 +34,11 @@ func (c *Collector) Status() api.Tombstones {
 		case c.config.Disabled:
 			entry.BlockedBy = "garbage collection is disabled"
 		case layout != nil:
-			entry.BlockedBy = cmp.Or(ringChangeBlocker(layout), c.deadMemberBlocker(layout, group), lastBlockers.describe(group, now))
+			by := cmp.Or(blocker{reason: ringChangeBlocker(layout)}, c.deadMemberBlocker(layout, group), lastBlockers.describe(group, now))
+			entry.BlockedBy = by.reason
+			if status.BlockedBy == "" && by.member != "" {
+				status.BlockingMember = c.config.NodeName(by.member)
+			}
 		}
 		if stable := c.config.Store.Timestamps(group).Stable; stable > 0 {
 			age := ageSeconds(stable)
@@ -58,57 +62,66 @@ func ringChangeBlocker(layout *ring.Layout) string {
 	return "a ring change is in progress"
 }
 
-// deadMemberBlocker returns a message if a dead member blocks garbage collection of a group, and ""
-// otherwise.
-func (c *Collector) deadMemberBlocker(layout *ring.Layout, group ring.ReplicaGroup) string {
+// deadMemberBlocker returns the first dead member in the preference list of a group, if there is one.
+func (c *Collector) deadMemberBlocker(layout *ring.Layout, group ring.ReplicaGroup) blocker {
 	for _, id := range layout.PreferenceList(group.Partition) {
 		if c.isAlive(id) {
 			continue
 		}
 		region := layout.RegionOf(id)
 		if alive, _ := layout.CountInRegion(region, c.isAlive); alive == 0 {
-			return "region " + region + " is unreachable and may still hold deleted values: reconnect it or remove it"
+			return blocker{id, "region " + region + " is unreachable and may still hold deleted values: reconnect it or remove it"}
 		}
-		return c.config.NodeName(id) + " is dead and may still hold deleted values: restart it or replace it"
+		if !layout.Owns(id, group.Partition, group.N) {
+			return blocker{id, c.config.NodeName(id) + " is dead and may hold sloppy writes as a fallback replica: restart it, replace it or remove it"}
+		}
+		return blocker{id, c.config.NodeName(id) + " is dead and may still hold deleted values: restart it or replace it"}
 	}
-	return ""
+	return blocker{}
 }
 
 func (c *Collector) isAlive(id ring.NodeID) bool {
 	return id == c.self || c.config.Membership.Alive(id)
 }
 
+// blocker is what prevents garbage collection of a group. The zero value means that nothing does.
+type blocker struct {
+	member ring.NodeID // "" if no single member is the cause
+	reason string      // for operators
+}
+
 // blockers records why groups dropped out of the last rounds. Only the next round can tell whether a
 // reason still applies, so reports include its age.
 type blockers struct {
 	recordedAt time.Time
-	reasons    map[ring.ReplicaGroup]string
+	reasons    map[ring.ReplicaGroup]blocker
 }
 
-// describe returns why and when a group was blocked, or "" if it was not.
-func (b blockers) describe(group ring.ReplicaGroup, now time.Time) string {
-	reason := b.reasons[group]
-	if reason == "" {
-		return ""
+// describe returns why and when a group was blocked, if it was.
+func (b blockers) describe(group ring.ReplicaGroup, now time.Time) blocker {
+	by, isBlocked := b.reasons[group]
+	if !isBlocked {
+		return blocker{}
 	}
 	age := now.Sub(b.recordedAt).Round(time.Second)
-	return fmt.Sprintf("%s, as of %s (%s ago)", reason, b.recordedAt.UTC().Format(time.TimeOnly), age)
+	by.reason = fmt.Sprintf("%s, as of %s (%s ago)", by.reason, b.recordedAt.UTC().Format(time.TimeOnly), age)
+	return by
 }
 
 // recordBlockers saves the outcome of the last rounds for Status.
-func (c *Collector) recordBlockers(reasons map[ring.ReplicaGroup]string) {
+func (c *Collector) recordBlockers(reasons map[ring.ReplicaGroup]blocker) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lastBlockers = blockers{recordedAt: c.config.Now(), reasons: reasons}
 }
 
 // logBlocker logs the transitions between blocked and unblocked. Only RunRounds calls it.
-func (c *Collector) logBlocker(blocker string) {
+func (c *Collector) logBlocker(reason string) {
 	switch {
-	case blocker != "" && !c.warned:
-		c.config.Logger.Warn("tombstone garbage collection is blocked", "reason", blocker)
-	case blocker == "" && c.warned:
+	case reason != "" && !c.warned:
+		c.config.Logger.Warn("tombstone garbage collection is blocked", "reason", reason)
+	case reason == "" && c.warned:
 		c.config.Logger.Info("tombstone garbage collection has resumed")
 	}
-	c.warned = blocker != ""
+	c.warned = reason != ""
 }

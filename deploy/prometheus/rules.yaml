@@ -268,6 +268,17 @@ groups:
             --partitions" to see which peer the node cannot synchronize with.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondorepairbehind
 
+      # By default, a dead member is removed after one hour, which ends the wait.
+      - alert: RondoTombstonesBlocked
+        expr: max by (member) (rondo_tombstones_blocked{member!=""}) == 1
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: Member {{ $labels.member }} has blocked tombstone collection for two hours, so deletes free no disk space.
+          description: >-
+            Run "rondo tombstones" to see why. If the member is down, restart, replace or remove it.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondotombstonesblocked
+
       - alert: RondoDataMissing
         expr: rondo_impaired{cause="recovering"}
         for: 30m

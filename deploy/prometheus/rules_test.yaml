@@ -53,6 +53,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="RondoNodeDown", severity="warning"}', value: 1}
 
+  - name: a member blocks tombstone collection
+    interval: 4m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x40}
+      - {series: 'rondo_tombstones_blocked{instance="n1", member="n4"}', values: 1x40}
+      - {series: 'rondo_tombstones_blocked{instance="n2", member="n4"}', values: 1x40}
+      - {series: 'rondo_tombstones_blocked{instance="n3"}', values: 1x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 90m
+        exp_samples: []
+      - expr: count by (alertname, member) (ALERTS{alertstate="firing"})
+        eval_time: 130m
+        exp_samples:
+          - {labels: '{alertname="RondoTombstonesBlocked", member="n4"}', value: 1}
+
   - name: the first backup succeeds only after 28 hours
     interval: 4m
     input_series:

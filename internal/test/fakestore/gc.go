@@ -66,8 +66,12 @@ func (s *Store) SetClosed(groups []ring.ReplicaGroup, at uint64) error {
 	return s.set("closed", groups, func(ts *storage.Timestamps) { ts.Closed = max(ts.Stable, at) })
 }
 
-// CloseHints succeeds, because this store creates no versions in hints.
-func (s *Store) CloseHints(at uint64, _ time.Duration) (uint64, error) { return at, nil }
+// CloseHints stores nothing, because this store creates no versions in hints.
+func (s *Store) CloseHints(at uint64, _ time.Duration) (uint64, error) {
+	s.Lock()
+	defer s.Unlock()
+	return at - uint64(s.CloseHintsLag), s.SyncErr
+}
 
 // SetStable raises the stable timestamp. It fails beyond the closed one.
 func (s *Store) SetStable(groups []ring.ReplicaGroup, at uint64) error {

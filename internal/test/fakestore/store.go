@@ -46,6 +46,7 @@ type Store struct {
 	MergeErrByKey   map[ring.Key]error // fails Merge for these keys
 	MergeErr        error              // fails Merge for all keys
 	SyncErr         error
+	CloseHintsLag   time.Duration
 	RebuildingTrees bool
 	CountingHints   bool // the number of hints is not known yet
 	OnScrub         func(partition int, pace func(int) error) (storage.ScrubResult, error)
