@@ -256,7 +256,7 @@ func (r *autoRemover) reviewRemoval(ctx context.Context, v *view, dead []ring.No
 	if err := r.manager.commitNextVersion(ctx, current, next, "dead members are removed automatically"); err != nil {
 		return blocked(err.Error()), soon
 	}
-	r.config.Logger.Warn("removing dead members automatically, and re-replicating their data", "nodes", v.names(dead), "ring", next.Version(), "moves", p.Moves, "bytes", p.Bytes)
+	r.config.Logger.Warn("removing dead members automatically, and re-replicating their data", "nodes", v.names(dead), "ring", next.Version(), "moves", p.Moves, "bytes", p.Bytes, "risk", p.Risk)
 	return nil, soon
 }
 
@@ -387,7 +387,7 @@ func (r *autoRemover) status() *api.AutoRemoval {
 	out.RemainingS = &seconds
 	condition := "it returns"
 	if len(out.Nodes) > 1 {
-		condition = "they return"
+		condition = "they return. Writes with sloppy=true that only they hold will then be missing"
 	}
 	out.Message = fmt.Sprintf("%s will be removed in %s unless %s.", joinNames(out.Nodes), formatCountdown(seconds), condition)
 	return out

@@ -98,12 +98,17 @@ type weakBucket struct {
 	Acks int // the disks in one region that an acknowledged write is certain to be on
 }
 
+// acknowledgingDisks returns on how many disks of a region a bucket's default levels put a write.
+func acknowledgingDisks(b request.Bucket) int {
+	return min(b.W.RequiredReplicas(b.N), b.DW.RequiredReplicas(b.N))
+}
+
 // weakBuckets lists, sorted by name, the buckets whose default levels need less than a majority. It
 // omits buckets with n=1, which the rules of every ring change cover.
 func weakBuckets(all map[string]request.Bucket) []weakBucket {
 	var weak []weakBucket
 	for name, b := range all {
-		acks := min(b.W.RequiredReplicas(b.N), b.DW.RequiredReplicas(b.N))
+		acks := acknowledgingDisks(b)
 		if b.N > 1 && acks < request.Quorum.RequiredReplicas(b.N) {
 			weak = append(weak, weakBucket{Name: name, N: b.N, Acks: acks})
 		}

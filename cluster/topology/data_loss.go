@@ -2,6 +2,7 @@ package topology
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/rondodb/rondo/api"
@@ -56,6 +57,26 @@ func (s *planner) describeLossRisk(next *ring.Layout) string {
 			where = " in a primary region"
 		}
 		return fmt.Sprintf("%s would lose more than half of their owners%s, which are dead%s: acknowledged writes may exist only there; start %s, or accept the loss (--accept-loss, accept_loss)", affected, where, orRecovering, oneOf(s.names(next.LostMembers())))
+	}
+	return ""
+}
+
+// describeSloppyLossRisk names a sloppy bucket whose acknowledged writes may exist only on the lost members,
+// or returns "" if there is none. Any members of a region can form a sloppy quorum, whatever they own.
+func (s *planner) describeSloppyLossRisk(next *ring.Layout) string {
+	if next.IsForcedFailover() {
+		return "" // the operator has given up the writes that only the lost members have
+	}
+	for _, region := range next.Regions() {
+		lost := slices.DeleteFunc(lostPrimaryMembers(next), func(id ring.NodeID) bool { return next.RegionOf(id) != region.Name })
+		for _, name := range slices.Sorted(maps.Keys(s.buckets)) {
+			b := s.buckets[name]
+			hasFallbacks := b.Sloppy && region.Members > b.N
+			// A write on a single disk is at risk with or without fallbacks: see describeWeakWrites.
+			if hasFallbacks && len(lost) >= max(acknowledgingDisks(b), 2) {
+				return fmt.Sprintf("bucket %s uses sloppy quorums, so acknowledged writes may exist only on %s, which are dead: start them, or accept the loss (--accept-loss, accept_loss)", name, joinNames(s.names(lost)))
+			}
+		}
 	}
 	return ""
 }

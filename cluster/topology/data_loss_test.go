@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -138,4 +139,40 @@ func TestMembersReportRecoveringGroups(t *testing.T) {
 		require.NoError(t, w.change(2, remove))
 		w.ends("n2 n3 n4 n5")
 	}))
+}
+
+func TestRemovalOfASloppyQuorumNeedsConsent(t *testing.T) {
+	const warning = "bucket carts uses sloppy quorums"
+	for name, test := range map[string]struct {
+		sloppy  bool
+		level   request.Level
+		dead    int
+		refused bool
+	}{
+		"two of two":   {true, request.Quorum, 2, true},
+		"one of two":   {true, request.Quorum, 1, false},
+		"two of three": {true, 3, 2, false},
+		"one of one":   {true, 1, 1, false},
+		"strict":       {false, request.Quorum, 2, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// Members of one zone share no partition.
+			s := testSituation(t, 32, 9, 9, func(i int, n *Node) {
+				n.Zone = []string{"a", "b", "c"}[i%3]
+				dead([]int{3, 6}[:test.dead]...)(i, n)
+			})
+			s.buckets = map[string]request.Bucket{"carts": {N: 3, W: test.level, DW: test.level, Sloppy: test.sloppy}}
+			change := api.RingChange{Remove: []string{"n3", "n6"}[:test.dead]}
+			p, _, err := s.planChange(change)
+			require.NoError(t, err)
+			assert.Equal(t, test.refused, len(p.Refused) > 0, p.Refused)
+			assert.Contains(t, riskText(p), "sloppy=true")
+
+			change.AcceptLoss = true
+			p, _, err = s.planChange(change)
+			require.NoError(t, err)
+			assert.Empty(t, p.Refused)
+			assert.Equal(t, test.refused, strings.Contains(riskText(p), warning), p.Risk)
+		})
+	}
 }

@@ -224,9 +224,7 @@ func (m *Manager) gatherFactsAndPlan(ctx context.Context, c api.RingChange, auto
 	s := &planner{view: v, automatic: automatic}
 	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(v.layout)
 	s.usesTransactions = m.config.Buckets.UsesTransactions()
-	if v.layout.IsForcedFailover() {
-		s.buckets = m.config.Buckets.All()
-	}
+	s.buckets = m.config.Buckets.All()
 	_, next, err = s.planChange(c)
 	if err != nil {
 		return nil, nil, nil, err

@@ -34,7 +34,7 @@ type planner struct {
 	// crossRegionBuckets is from Manager.crossRegionBuckets. It is set only if the change adds a primary
 	// region.
 	crossRegionBuckets []string
-	// buckets is from Buckets.All. It is set only during a forced failover, or to plan one.
+	// buckets is from Buckets.All.
 	buckets map[string]request.Bucket
 }
 
@@ -79,7 +79,7 @@ func (s *planner) planChange(c api.RingChange) (*api.RingPlan, *ring.Layout, err
 		}
 		change.addRefusal("%s would stay%s, and there are buckets with n=%d%s%s", humanize.Plural(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, advice, s.failoverAdvice())
 	}
-	if risk := s.describeLossRisk(next); risk != "" && !c.AcceptLoss {
+	if risk := cmp.Or(s.describeLossRisk(next), s.describeSloppyLossRisk(next)); risk != "" && !c.AcceptLoss {
 		// Without a majority, accepting the loss would not help.
 		change.addRefusal("%s", cmp.Or(s.noMajorityReason(s.layout), risk))
 	}

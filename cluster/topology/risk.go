@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -103,11 +104,11 @@ func (s *planner) describeRisks(next, end *ring.Layout) []string {
 	}
 
 	var out []string
-	if loss := s.describeLossRisk(next); loss != "" {
+	if loss := cmp.Or(s.describeLossRisk(next), s.describeSloppyLossRisk(next)); loss != "" {
 		out = append(out, loss)
 	}
 	if lost := lostPrimaryMembers(next); len(lost) > 0 {
-		out = append(out, fmt.Sprintf("writes that only %s may hold are lost if they were acknowledged by less than a quorum", joinNames(s.names(lost))))
+		out = append(out, fmt.Sprintf("writes that only %s may hold are lost if they were acknowledged by less than a quorum of owners, as with w=1 or sloppy=true", joinNames(s.names(lost))))
 	}
 	if len(dead) > 0 {
 		out = append(out, fmt.Sprintf("the change cannot complete while %s dead", namesWithIsOrAre(dead)))
