@@ -7,12 +7,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
@@ -177,4 +180,60 @@ func TestLargeGossipAfterASetting(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Every member takes part in every round of garbage collection, but must not pay an fsync for each.
+func TestLargeCollectionCost(t *testing.T) {
+	race.SkipSlow(t)
+	inLarge(t, func(t *testing.T, c *large) {
+		var allSyncs atomic.Int64
+		for _, h := range c.up() {
+			h.disk.Inject(func(op memdisk.Op, _ leveldb.FileDesc) error {
+				if op == memdisk.OpSync {
+					allSyncs.Add(1)
+				}
+				return nil
+			})
+		}
+		allCalls := func() (sum int) {
+			for _, h := range c.up() {
+				sum += c.calls(h)
+			}
+			return sum
+		}
+
+		// run deletes some keys every five seconds, and returns the cost per node of the time in between.
+		deleted := 0
+		run := func(duration time.Duration, keys int) (calls, syncs float64) {
+			const pause = 5 * time.Second
+			for range duration / pause {
+				for range keys {
+					deleted++
+					status, answer := c.ask("DELETE", fmt.Sprint("/v1/kv/b/k", deleted, "?w=all&dw=all"), "")
+					require.Equal(t, http.StatusOK, status, answer)
+				}
+				callsBefore := allCalls()
+				syncsBefore := allSyncs.Load()
+				time.Sleep(pause)
+				calls += float64(allCalls() - callsBefore)
+				syncs += float64(allSyncs.Load() - syncsBefore)
+			}
+			return calls / float64(c.nodes), syncs / float64(c.nodes)
+		}
+
+		// These were measured at the reference size and the higher rate, with rounds in which only owners
+		// store anything. About 30 of the fsyncs are probes of the disk.
+		const (
+			baselineCalls = 437
+			baselineSyncs = 58.6
+		)
+		for _, keys := range []int{1, 25} {
+			run(time.Minute, keys) // until rounds run at a steady rate
+			calls, syncs := run(time.Minute, keys)
+			t.Logf("%d nodes, %d deletes per minute: %.1f messages and %.1f fsyncs per node and minute", c.nodes, 12*keys, calls, syncs)
+			assert.LessOrEqual(t, calls, 1.2*baselineCalls*max(1, float64(c.nodes)/referenceNodes), "messages")
+			assert.LessOrEqual(t, syncs, 1.2*baselineSyncs, "fsyncs")
+		}
+		c.eventually(2*time.Minute, c.tombstones)
+	}, func(c *large) { c.repair.productionIntervals = true })
 }

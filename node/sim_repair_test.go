@@ -29,6 +29,8 @@ type simRepair struct {
 	noExchange, noHints, noCollection, noVerification bool
 	hintLimit                                         int64 // bytes per target; 0 = the default
 
+	productionIntervals bool
+
 	// held, if not nil, delays all exchanges and hints while it is true.
 	held *atomic.Bool
 }
@@ -49,7 +51,9 @@ func (p heldPeers) Call(ctx context.Context, to ring.NodeID, ringVersion uint64,
 }
 
 func (r simRepair) apply(c *antientropy.Config) {
-	c.Interval, c.GCInterval, c.ScrubInterval = 2*time.Second, 3*time.Second, time.Minute
+	if !r.productionIntervals {
+		c.Interval, c.GCInterval, c.ScrubInterval = 2*time.Second, 3*time.Second, time.Minute
+	}
 	c.NoExchange, c.NoHints, c.NoGC, c.NoScrub = r.noExchange, r.noHints, r.noCollection,
 		r.noVerification
 }
