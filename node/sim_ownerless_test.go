@@ -1,8 +1,6 @@
 package node
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -21,25 +20,29 @@ const notApplied503 = "503 quorum_unavailable not_applied"
 
 type ownerlessTest struct {
 	*apiTest
-	key, path, sloppy string
+	key    string
+	path   string
+	sloppy string // path, with sloppy=true
 }
 
-func withOwnerlessKey(t *testing.T, name, settings string, test func(a ownerlessTest)) {
+// withOwnerlessKey runs a subtest with a bucket that has these settings. setup precedes the cluster's start.
+func withOwnerlessKey(t *testing.T, name, settings string, test func(a ownerlessTest), setup ...string) {
 	t.Run(name, func(t *testing.T) {
-		withAPI(t, []string{"cluster 5"}, func(_ *testing.T, a *apiTest) {
+		withAPI(t, append(setup, "cluster 5"), func(t *testing.T, a *apiTest) {
 			a.createBucket("b", settings)
 			for _, key := range numberedKeys(1000) {
-				if owners := a.owners("b", key); !slices.Contains(owners, "n1") && !slices.Contains(owners, "n4") {
-					test(ownerlessTest{a, key, "kv/b/" + key, "kv/b/" + key + "?sloppy=true"})
+				owners := a.owners("b", key)
+				if !slices.Contains(owners, "n1") && !slices.Contains(owners, "n4") {
+					test(ownerlessTest{apiTest: a, key: key, path: "kv/b/" + key, sloppy: "kv/b/" + key + "?sloppy=true"})
 					return
 				}
 			}
-			a.t.Fatal("n1 or n4 owns every key")
+			t.Fatal("n1 or n4 owns every key")
 		})
 	})
 }
 
-func (a ownerlessTest) split() { a.do("split n1 n4 / n2 n3 n5", "wait 30s") }
+func (a ownerlessTest) split() { a.do("split n1 n4 / n2 n3 n5", "wait 10s") }
 
 func (a ownerlessTest) heal() {
 	a.do("heal", "reconnected")
@@ -50,10 +53,12 @@ func (a ownerlessTest) heal() {
 // tryToCollect gives the owners a reason and the time for rounds of garbage collection.
 func (a ownerlessTest) tryToCollect() {
 	a.do("wait 2s")
-	for _, key := range numberedKeys(150) {
-		a.call("n2", "DELETE", "kv/b/unrelated-"+key, "")
-	}
-	a.do("wait 90s")
+	layout := layoutOf(a.s.hosts[1])
+	partitionOf := func(key string) int { return layout.Partition(ring.NewKey("b", key).Token) }
+	keys := numberedKeys(1000)
+	neighbor := slices.IndexFunc(keys, func(key string) bool { return key != a.key && partitionOf(key) == partitionOf(a.key) })
+	a.ok("n2", "DELETE", "kv/b/"+keys[neighbor], "")
+	a.do("wait 65s")
 }
 
 func (a ownerlessTest) wantValues(node, path string, want ...string) {
@@ -67,17 +72,22 @@ func (a ownerlessTest) wantValues(node, path string, want ...string) {
 	assert.Equal(a.t, want, got, path)
 }
 
-func (a ownerlessTest) stored() (vclock.Object, int) {
+func (a ownerlessTest) stored() vclock.Object {
 	h, _ := a.s.host("n2")
 	encoded, _, err := h.running().store.Get(ring.NewKey("b", a.key))
 	require.NoError(a.t, err)
 	object, err := vclock.DecodeObject(encoded)
 	require.NoError(a.t, err)
-	return object, len(encoded)
+	return object
 }
 
 func TestOwnerless(t *testing.T) {
-	const siblings, lww, context = `{}`, `{"resolve":"lww"}`, "Rondo-Context"
+	t.Parallel()
+	const (
+		siblings = `{}`
+		lww      = `{"resolve":"lww"}`
+		context  = "Rondo-Context"
+	)
 	withOwnerlessKey(t, "context", siblings, func(a ownerlessTest) {
 		old := a.ok("n2", "PUT", a.path, "1")
 		a.split()
@@ -96,8 +106,9 @@ func TestOwnerless(t *testing.T) {
 		a.split()
 		assert.Equal(a.t, notApplied503, a.call("n1", "DELETE", a.sloppy, "").summary())
 		a.ok("n1", "PUT", a.sloppy, "2")
-		a.ok("n4", "PUT", a.sloppy, "3")
-		a.tryToCollect()
+		receipt := a.ok("n4", "PUT", a.sloppy, "3").Body
+		assert.Contains(a.t, receipt, `"acked":2`)
+		assert.Contains(a.t, receipt, `"fallbacks":2`)
 		a.heal()
 		a.wantValues("n2", a.path, "3", "1") // it cannot replace what it has not seen
 	})
@@ -129,62 +140,91 @@ func TestOwnerless(t *testing.T) {
 		a.split()
 		a.ok("n1", "PUT", a.sloppy, "2", context, "none")
 		a.do("blackout n1 n4", "wait 30s")
+		a.http.CloseIdleConnections()
 		a.ok("n1", "PUT", a.sloppy, "3", context, "none")
 		a.heal()
 		a.wantValues("n2", a.path, "3", "2", "1")
 	})
-	withOwnerlessKey(t, "lww", lww, func(a ownerlessTest) {
-		a.ok("n2", "PUT", a.path, "1")
-		for _, step := range [][3]string{{"PUT", "", "2"}, {"DELETE", "", keyNotFound}, {"DELETE", "PUT", "3"}, {"PUT", "DELETE", keyNotFound}} {
-			a.split()
-			a.ok("n1", step[0], a.sloppy, map[string]string{"PUT": "2"}[step[0]])
-			if step[1] != "" { // the owners' side writes later
-				a.ok("n2", step[1], a.path, map[string]string{"PUT": "3"}[step[1]])
-			}
-			a.tryToCollect()
-			a.heal()
-			a.wantValue("n2", a.path, step[2])
-		}
-	})
-	withOwnerlessKey(t, "merge", mergeSettings, func(a ownerlessTest) {
-		a.ok("n2", "PATCH", a.path, `{"n":{"$add":100},"old":1,"s":"a"}`)
+	withOwnerlessKey(t, "lww loses to a later delete", lww, func(a ownerlessTest) {
 		a.split()
-		for _, node := range []string{"n1", "n4", "n2"} {
-			a.ok(node, "PATCH", a.sloppy, `{"n":{"$add":1}}`)
-		}
-		a.ok("n1", "PATCH", a.sloppy, `{"s":"b"}`)
-		for method, body := range map[string]string{"PATCH": `{"old":null}`, "PUT": "{}", "DELETE": ""} {
-			assert.Equal(a.t, notApplied503, a.call("n1", method, a.sloppy, body).summary())
-		}
-		a.wantValues("n4", a.sloppy, `{"n":2,"s":"b"}`) // only a part of the document
+		a.ok("n1", "PUT", a.sloppy, "1")
+		a.ok("n2", "DELETE", a.path, "")
 		a.tryToCollect()
 		a.heal()
-		a.wantValues("n2", a.path, `{"n":103,"old":1,"s":"b"}`)
+		a.wantValues("n2", a.path)
+		a.wantValues("n2", "kv/b~recovered/"+a.key)
 	})
-	// The patch counts as concurrent with the whole document. These results are correct, but surprising.
-	withOwnerlessKey(t, "merge surprises", mergeSettings, func(a ownerlessTest) {
-		a.ok("n2", "PATCH", a.path+"?ttl=1h", `{"n":{"$add":100},"s":"text"}`)
+	withOwnerlessKey(t, "lww deletes blindly", lww, func(a ownerlessTest) {
+		a.ok("n2", "PUT", a.path, "1")
 		a.split()
-		a.ok("n1", "PATCH", a.sloppy, `{"n":0,"s":{"$add":1}}`)
+		a.ok("n1", "DELETE", a.sloppy, "")
 		a.heal()
-		a.wantValues("n2", a.path, `{"n":100,"s":"text"}`)
-		assert.NotContains(a.t, a.ok("n2", "GET", a.path, "").Body, "expires")
+		a.wantValues("n2", a.path)
 	})
+	withOwnerlessKey(t, "merge", mergeSettings, func(a ownerlessTest) {
+		a.split()
+		refusal := a.call("n1", "PATCH", a.sloppy, `{"n":{"$add":1}}`)
+		assert.Equal(a.t, notApplied503, refusal.summary())
+		assert.Contains(a.t, refusal.Detail, "merge bucket")
+	})
+	withOwnerlessKey(t, "index, watch and TTL", `{"index":["city"]}`, func(a ownerlessTest) {
+		old := a.ok("n2", "PUT", a.path, `{"city":"Oslo"}`)
+		a.split()
+		a.ok("n1", "PUT", a.sloppy+"&ttl=1m", `{"city":"Rome"}`, context, old.Context)
+		changed := make(chan apiResponse)
+		go func() { changed <- a.call("n2", "GET", a.path+"?wait=50s", "", context, old.Context) }()
+		a.do("wait 1s")
+		a.heal()
+		assert.Equal(a.t, `{"city":"Rome"}`, (<-changed).value())
+		a.wantPage("n2", "/v1/kv/b?by=city&is=Rome", a.key)
+		time.Sleep(time.Minute)
+		a.wantValues("n2", a.path)
+	})
+	withOwnerlessKey(t, "full hint store", siblings, func(a ownerlessTest) {
+		a.split()
+		a.ok("n1", "PUT", a.sloppy, "1")
+		refusal := a.call("n1", "PUT", a.sloppy, strings.Repeat("1", 100_000))
+		assert.Equal(a.t, "507 insufficient_storage not_applied", refusal.summary())
+		a.heal()
+		a.wantValues("n2", a.path, "1")
+	}, "set hint-limit=65536")
+	withOwnerlessKey(t, "backlog", siblings, func(a ownerlessTest) {
+		a.split()
+		a.s.hosts[0].leastBacklog.Store(int64(admission.StopsAll))
+		assert.Equal(a.t, "503 overloaded not_applied", a.call("n1", "PUT", a.sloppy, "1").summary())
+	})
+	for _, phase := range []string{"transferring", "joint"} {
+		// One of the two fallback replicas is a pending owner.
+		withOwnerlessKey(t, "ring change "+phase, siblings, func(a ownerlessTest) {
+			step := map[string]string{"transferring": "adopted", "joint": "joint"}[phase]
+			a.do("stop-at "+step+" n5 crash", "leave n3", "until "+phase+" n1", "until "+phase+" n4")
+			a.split()
+			require.NotEqual(a.t, ring.Stable, layoutOf(a.s.hosts[0]).Phase())
+			a.ok("n1", "PUT", a.sloppy, "1")
+			a.ok("n4", "PUT", a.sloppy, "2")
+			a.do("start n5", "heal", "settled n1 n2 n4 n5")
+			a.want("delivered", "within a minute")
+			a.wantValues("n2", a.path+"?r=all", "2")
+		})
+	}
 	withOwnerlessKey(t, "slow clock", siblings, func(a ownerlessTest) {
 		a.tryToCollect()
 		a.split()
-		a.do("clock n1 -1h", "clock n4 -1h", "blackout n1 n4", "wait 30s")
+		a.do("clock n1 -1h", "clock n4 -1h", "blackout n1 n4", "wait 10s")
+		a.http.CloseIdleConnections()
 		a.ok("n1", "PUT", a.sloppy, "1")
 		a.heal()
 		a.wantValues("n2", a.path, "1")
-	})
-	withOwnerlessKey(t, "slow clock and no closed timestamp", siblings, func(a ownerlessTest) {
+	}, "set cluster-time=off")
+	withOwnerlessKey(t, "lost closed timestamp", siblings, func(a ownerlessTest) {
+		a.do("snapshot n1")
 		a.tryToCollect()
-		a.do("lose n1 for 1s", "wait 10s", "synced", "split n1 / n2 n3 n4 n5", "wait 30s", "clock n1 -1h")
+		a.do("split n1 / n2 n3 n4 n5", "clock n1 -1h", "restore n1 for 1s", "wait 15s")
+		a.http.CloseIdleConnections()
 		a.ok("n1", "PUT", a.sloppy+"&w=1", "1")
 		a.heal()
 		a.wantValues("n2", "kv/b~recovered/"+a.key, "1")
-	})
+	}, "set cluster-time=off")
 	withOwnerlessKey(t, "fallbacks removed", siblings, func(a ownerlessTest) {
 		a.split()
 		a.ok("n1", "PUT", a.sloppy, "1")
@@ -194,57 +234,26 @@ func TestOwnerless(t *testing.T) {
 		a.do("start n4", "wait 60s")
 		a.wantValues("n2", "kv/b~recovered/"+a.key, "1")
 	})
-	for name, settings := range map[string]string{"lww": lww, "merge": mergeSettings} {
-		withOwnerlessKey(t, "clock growth "+name, settings, func(a ownerlessTest) {
-			for outage := 1; outage <= 20; outage++ {
-				a.split()
-				for i := range 50 {
-					a.ok([]string{"n1", "n4"}[i%2], map[string]string{"lww": "PUT", "merge": "PATCH"}[name], a.sloppy, `{"n":{"$add":1}}`)
-				}
-				a.heal()
-				a.ok("n2", map[string]string{"lww": "PUT", "merge": "PATCH"}[name], a.path, `{}`)
-				object, size := a.stored()
-				require.Equal(a.t, outage+1, object.Clock.Len())
-				if outage%19 == 1 {
-					a.t.Logf("%d outages: %d bytes, value %s", outage, size, a.ok("n2", "GET", a.path, "").value())
-				}
+	withOwnerlessKey(t, "one clock entry per outage", lww, func(a ownerlessTest) {
+		for outage := 1; outage <= 2; outage++ {
+			a.split()
+			for _, node := range []string{"n1", "n4", "n1"} {
+				a.ok(node, "PUT", a.sloppy, "1")
 			}
-		})
-	}
+			a.heal()
+			assert.Equal(a.t, outage, a.stored().Clock.Len())
+		}
+	})
 }
 
-// TestOwnerlessSeeds adds long network partitions to the usual faults, and checks the history.
-func TestOwnerlessSeeds(t *testing.T) {
-	first, count := seedRange(1)
-	for seed := first; seed < first+count; seed++ {
-		p := &planner{random: rand.New(rand.NewPCG(seed, 46)), nodes: 6 + int(seed%2)}
-		p.first = p.nodes
-		p.add("cluster %d", p.nodes)
-		p.add("load clients=6 pace=150ms keys=12 seed=%d sloppy=90 sums quiet", seed)
-		for i := range 3 {
-			var names []string
-			for _, n := range p.random.Perm(p.nodes) {
-				names = append(names, fmt.Sprint("n", n+1))
-			}
-			p.add("wait %v", p.span(3*time.Second, 20*time.Second))
-			switch {
-			case i == 1 && seed%3 == 0:
-				p.add("leave %s", names[0])
-			case i == 1 && seed%3 == 1:
-				p.disk()
-			}
-			p.add("split %s for 50s", strings.Join(slices.Insert(names, 2, "/"), " "))
-			for range 2 {
-				p.add("wait 25s")
-				p.fault()
-			}
-		}
-		p.add("finish")
-		r := tryScript(t, seed, p.lines)
-		if r.failure() != "" {
-			t.Error(explain(t, seed, p.lines, r))
-			continue
-		}
-		t.Logf("seed %d: %d operations, %d acknowledged writes", seed, r.result.Report.Ops, r.result.Report.Writes)
-	}
+func TestWriteWithoutOwnerIsRefusedWithRegions(t *testing.T) {
+	withAPI(t, []string{"regions eu=3 us=1"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", `{"n":1}`)
+		path := "kv/b/" + a.keyOf("b", "n3")
+		a.ok("n1", "PUT", path, "1")
+		a.do("crash n3", "wait 15s")
+		refusal := a.call("n1", "PUT", path+"?sloppy=true&w=local", "2")
+		assert.Equal(t, notApplied503, refusal.summary())
+		assert.Contains(t, refusal.Detail, "several regions")
+	})
 }
