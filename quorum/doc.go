@@ -9,8 +9,9 @@
 //
 // # The write path
 //
-// [Coordinator.Put] plans the write (put.go). Only an owner can create a version, so any other node
-// forwards the write to one (forward.go). That owner then coordinates it (write.go):
+// [Coordinator.Put] plans the write (put.go). A node that does not own the key forwards the write to
+// an owner (forward.go). A sloppy write that no owner accepts goes to a fallback replica
+// (ownerless.go). That node then coordinates it (write.go):
 //
 //  1. It creates the new version in an atomic update of its own store (package version).
 //  2. It sends the whole object to all other replicas, which merge it (write_fanout.go).

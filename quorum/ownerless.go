@@ -67,7 +67,7 @@ func checkOwnerlessWrite(p *writePlan) *request.Error {
 	isBlindDelete := p.value.Delete && p.options.Context == nil && !p.options.EmptyContext
 	switch {
 	case p.value.Restore != nil:
-		return request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and a restore needs one: nothing was written")
+		return request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and an import or a restore needs one: nothing was written")
 	case isBlindDelete && !p.target.bucket.LWW:
 		return request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and a delete without a context would leave the values that only they have: nothing was written; send the Rondo-Context of an earlier read or write")
 	}
