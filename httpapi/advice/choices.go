@@ -262,11 +262,21 @@ func (b *bucket) readTolerance(level request.Level) int {
 	if level == 1 || level == request.LocalQuorum {
 		return b.tolerance(level, b.regions)
 	}
-	return b.writeTolerance(level)
+	return b.primaryTolerance(level)
 }
 
-// writeTolerance is readTolerance for writes, which count only in primary regions.
+// writeTolerance is readTolerance for writes.
 func (b *bucket) writeTolerance(level request.Level) int {
+	needsOwner := !b.settings.Sloppy || b.settings.Merge || len(b.regions) != 1
+	if needsOwner {
+		return b.primaryTolerance(level)
+	}
+	members := b.regions[0].Members
+	return max(members-level.RequiredReplicas(min(b.settings.N, members)), 0)
+}
+
+// primaryTolerance is the tolerance of a level that counts only in primary regions.
+func (b *bucket) primaryTolerance(level request.Level) int {
 	var primary []ring.Region
 	for _, region := range b.regions {
 		if !region.ReadReplica {
@@ -288,7 +298,7 @@ func (b *bucket) tolerance(level request.Level, regions []ring.Region) int {
 }
 
 // quorumTolerance returns how many nodes may fail if a level counts the replicas in all these regions
-// together.
+// together, and the request needs an owner. A read does, because only owners have every key.
 func (b *bucket) quorumTolerance(level request.Level, regions []ring.Region) int {
 	replicas := 0
 	for _, region := range regions {
@@ -300,7 +310,7 @@ func (b *bucket) quorumTolerance(level request.Level, regions []ring.Region) int
 	}
 
 	// A region lacks a replica only once all its possible fallback replicas have failed too. Find the
-	// regions in which the fewest failures break the quorum. One owner must be up in any case.
+	// regions in which the fewest failures break the quorum.
 	tolerated := replicas - 1
 	for subset := range 1 << len(regions) {
 		owners := 0

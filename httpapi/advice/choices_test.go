@@ -20,6 +20,8 @@ func TestToleranceAndCommands(t *testing.T) {
 	each := request.Bucket{N: 3, R: 1, W: request.EachQuorum, DW: request.EachQuorum}
 	sloppy := request.DefaultBucket
 	sloppy.Sloppy = true
+	sloppyMerge := sloppy
+	sloppyMerge.Merge = true
 	linearizable := request.DefaultBucket
 	linearizable.Linearizable = true
 
@@ -30,7 +32,8 @@ func TestToleranceAndCommands(t *testing.T) {
 	}{
 		{oneRegion, request.DefaultBucket, "2/1 --r one; none; 2/1 --w one; 1/1 --dw 0"},
 		{oneRegion, request.Bucket{N: 5, R: 1, W: request.All, DW: request.None}, "4/4 ; none; 4/0 --w one; 0/0 "},
-		{oneRegion, sloppy, "2/2 --r one; none; 2/2 --w one; 2/2 --dw 0"},
+		{oneRegion, sloppy, "2/2 --r one; none; 4/3 --w one; 3/3 --dw 0"},
+		{oneRegion, sloppyMerge, "2/2 --r one; none; 2/2 --w one; 2/2 --dw 0"},
 		{twoRegions, sloppy, "5/2 --r one; 1/2 --r local --w local --dw local; 5/2 --w one; 2/2 --dw 0"},
 		{[]ring.Region{{Name: "eu", Members: 4}, {Name: "us", Members: 9}}, sloppy, "5/3 --r one; 2/3 --r local --w local --dw local; 5/3 --w one; 3/3 --dw 0"},
 		{oneRegion, linearizable, "none; none; none; none"},
