@@ -32,7 +32,9 @@ func printWriteResult(s *shell.Session, verb, bucket, key string, written *api.O
 	}
 
 	text := fmt.Sprintf("%s/%s %s: %d of %d replicas acknowledged, %d synced to disk", bucket, shell.Quote(key), verb, receipt.Acked, receipt.N, receipt.Durable)
-	if receipt.Fallbacks > 0 {
+	if receipt.Fallbacks > 0 && receipt.Fallbacks == receipt.Acked {
+		text += ", fallback replicas only (no owner has confirmed it)"
+	} else if receipt.Fallbacks > 0 {
 		text += ", including " + shell.Plural(receipt.Fallbacks, "fallback replica")
 	}
 	text += fmt.Sprintf("; ring %d, coordinator %s", receipt.Ring, coordinatorText(receipt))
