@@ -73,7 +73,7 @@ func (c *proxiedCluster) testSurvivor() {
 }
 
 // awaitStatus waits until a node responds to a health check with this status.
-func (c *proxiedCluster) awaitStatus(node *proc.Process, path string, status int) {
+func (c *cluster) awaitStatus(node *proc.Process, path string, status int) {
 	c.t.Helper()
 	direct := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: proxiedTimeout}
 	c.until(proxyPatience, func(context.Context) error {

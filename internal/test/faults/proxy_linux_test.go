@@ -83,21 +83,29 @@ func TestProxies(t *testing.T) {
 	}
 }
 
+// secure gives the nodes a cluster secret, which the proxies need. They must not have started yet.
+func (c *cluster) secure() *secret.Secret {
+	for _, p := range c.nodes {
+		p.Args = slices.DeleteFunc(p.Args, func(arg string) bool { return arg == "--insecure" })
+	}
+	secretFile := filepath.Join(c.t.TempDir(), "secret")
+	c.must(proc.Secure(c.nodes, secretFile))
+	opened, err := secret.Open(secretFile, nil)
+	c.must(err)
+	return opened
+}
+
 func startProxiedCluster(t *testing.T) *proxiedCluster {
 	network, nodes := namespaces(t, 3)
 	c := &proxiedCluster{cluster: *nodes, network: *network, victim: nodes.nodes[0]}
 	for _, p := range c.nodes {
-		p.Args = slices.DeleteFunc(p.Args, func(arg string) bool { return arg == "--insecure" })
 		p.Args = append(p.Args, "--drain-delay", "5s") // the default, which package proc turns off
 		c.backends.addresses = append(c.backends.addresses, fmt.Sprint(p.Host, ":", p.HTTP))
 	}
-	secretFile := filepath.Join(t.TempDir(), "secret")
-	c.must(proc.Secure(c.nodes, secretFile))
-	var err error
-	c.backends.secret, err = secret.Open(secretFile, nil)
-	c.must(err)
+	c.backends.secret = c.secure()
 	c.start()
 
+	var err error
 	c.direct, err = adminClient(c.nodes[1], proxyPatience)
 	c.must(err)
 	t.Cleanup(c.direct.Close)
