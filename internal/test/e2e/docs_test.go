@@ -48,12 +48,18 @@ func allCode(t testing.TB, page, language string) string {
 	t.Helper()
 	text, err := os.ReadFile(page)
 	require.NoError(t, err)
+	program := joinCode(string(text), language)
+	require.NotEmpty(t, program, "the %s blocks of %s", language, page)
+	return program
+}
+
+// joinCode is allCode for a part of a page.
+func joinCode(text, language string) string {
 	var program strings.Builder
-	for _, rest := range strings.Split(string(text), "\n```"+language+"\n")[1:] {
+	for _, rest := range strings.Split(text, "\n```"+language+"\n")[1:] {
 		block, _, _ := strings.Cut(rest, "\n```\n")
 		program.WriteString(block + "\n\n")
 	}
-	require.NotEmpty(t, program.String(), "the %s blocks of %s", language, page)
 	return program.String()
 }
 
@@ -63,10 +69,10 @@ type reader struct {
 	addresses *strings.Replacer // from the usual ports to those of this cluster
 }
 
-func newReader(t *testing.T) reader {
+func newReader(t *testing.T, devFlags ...string) reader {
 	t.Helper()
 	needProgram(t, "curl")
-	dev := startDev(t)
+	dev := startDev(t, devFlags...)
 	nodes, console := dev.readAddresses()
 	t.Cleanup(func() {
 		dev.interrupt()
@@ -201,10 +207,10 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 		require.NoError(t, err)
 		for section := range strings.SplitSeq(string(text), "\n## ") {
 			fences := strings.Count(section, "\n```")
-			if fences == 0 {
+			title, _, _ := strings.Cut(section, "\n")
+			if fences == 0 || title == partitionRecipe {
 				continue
 			}
-			title, _, _ := strings.Cut(section, "\n")
 			blocks := map[string]string{}
 			for _, language := range []string{"sh", "go", "python", "js"} {
 				if block := code(section, language); block != "" {
@@ -253,6 +259,25 @@ func TestApplicationRecipes(t *testing.T) {
 	t.Run("scripts", func(t *testing.T) {
 		reader{t, r.addresses}.checkScripts(dir, setup, recipes)
 	})
+}
+
+// partitionRecipe is the heading of the recipe that needs a cluster of its own.
+const partitionRecipe = "Accept writes on both sides of a network partition"
+
+// The recipe prints what the guide says, and the page on the paper quotes it correctly.
+func TestPartitionedCart(t *testing.T) {
+	t.Parallel()
+	needProgram(t, "jq")
+	script := joinCode(after(t, guides+"shopping-cart.md", "## "+partitionRecipe), "sh")
+	r := newReader(t, "--nodes", "7")
+	r.prints(script, r.bash("", script))
+
+	excerpt := code(after(t, "../../../docs/design/dynamo.md", "## Always writable"), "sh")
+	for line := range strings.Lines(excerpt) {
+		if !strings.HasPrefix(line, "#") {
+			assert.Contains(t, script, line)
+		}
+	}
 }
 
 // checkScripts installs the Python and TypeScript clients in dir, and runs their examples there.
