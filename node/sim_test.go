@@ -307,7 +307,7 @@ func TestSimulation(t *testing.T) {
 // those that docs/design/dynamo.md tells its readers to run.
 var quickScripts = []string{
 	"failed-fsync", "hints-cut-off", "hints-deliver-100", "membership-after-crash", "merkle-only", "paper-figure-3",
-	"power-loss-of-all", "ring-join-one", "sloppy-needs-one-owner", "sloppy-two-of-three-cut", "split-minority",
+	"power-loss-of-all", "ring-join-one", "sloppy-two-of-three-cut", "sloppy-without-an-owner", "split-minority",
 }
 
 // TestScripts runs the scenarios in testdata. Each command follows a ">", and is followed by its
