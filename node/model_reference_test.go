@@ -44,6 +44,8 @@ type modelWrite struct {
 	// context is the read that the write builds on: nil = a blind write, 0 = "none". In a
 	// linearizable bucket it is the condition.
 	context *step
+	// ownerless is a sloppy write that reaches only fallback replicas.
+	ownerless bool
 }
 
 // modelValue is a value as readers see it.
@@ -58,6 +60,7 @@ type modelValue struct {
 type modelVersion struct {
 	modelValue
 	written step
+	hinted  bool // only fallback replicas have it
 }
 
 // modelKey is the state of one key.
@@ -97,6 +100,9 @@ func (b *modelBucket) key(name string, now time.Time) *modelKey {
 // write applies a write and returns the expected HTTP status. expires is the expiry time that
 // results from the write's TTL.
 func (b *modelBucket) write(name string, w modelWrite, at step, now, expires time.Time) int {
+	if w.ownerless && b.needsOwner(w) {
+		return http.StatusServiceUnavailable
+	}
 	k := b.key(name, now)
 	switch b.kind {
 	case mergeBucket:
@@ -108,13 +114,34 @@ func (b *modelBucket) write(name string, w modelWrite, at step, now, expires tim
 		return http.StatusBadRequest
 	}
 	k.versions = slices.DeleteFunc(k.versions, func(v modelVersion) bool {
-		return b.kind == lwwBucket || w.context == nil || v.written <= *w.context
+		switch {
+		case b.kind == lwwBucket:
+			return true
+		case w.context == nil: // it replaces what its side of a network partition has
+			return v.hinted == w.ownerless
+		}
+		return v.written <= *w.context
 	})
 	if w.method == http.MethodPut {
 		w.value.expires = expires
-		k.versions = append(k.versions, modelVersion{w.value, at})
+		k.versions = append(k.versions, modelVersion{modelValue: w.value, written: at, hinted: w.ownerless})
 	}
 	return http.StatusOK
+}
+
+// needsOwner reports whether fallback replicas alone refuse a write.
+func (b *modelBucket) needsOwner(w modelWrite) bool {
+	if b.kind == siblingsBucket {
+		return w.method == http.MethodDelete && w.context == nil
+	}
+	return b.kind != lwwBucket
+}
+
+// handOff gives the owners what only fallback replicas had.
+func (k *modelKey) handOff() {
+	for i := range k.versions {
+		k.versions[i].hinted = false
+	}
 }
 
 func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
@@ -149,7 +176,7 @@ func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
 		}
 		value = patched.render(value.expires)
 	}
-	k.versions = []modelVersion{{value, at}}
+	k.versions = []modelVersion{{modelValue: value, written: at}}
 	return http.StatusOK
 }
 
@@ -239,7 +266,7 @@ func (k *modelKey) writeDocument(w modelWrite, at step, expires time.Time) int {
 
 	k.document, k.versions = next, nil
 	if next != nil {
-		k.versions = []modelVersion{{next.render(expires), at}}
+		k.versions = []modelVersion{{modelValue: next.render(expires), written: at}}
 	}
 	return http.StatusOK
 }

@@ -79,6 +79,7 @@ const (
 	leaderIsDeposed // in the middle of a write
 	memberIsRemoved // with writes that only it has; by an operator, or automatically
 	majorityIsLost  // after all replicas have all writes; the cluster is rebuilt
+	ownersAreCutOff // only in TestFallbacksMatchModel
 )
 
 // modelFaults has the fault of each seed, modulo its length.
@@ -442,6 +443,8 @@ func (r *modelRun) startCluster() {
 		nodes = 3
 	case memberIsRemoved:
 		nodes = 4
+	case ownersAreCutOff:
+		nodes = 5
 	}
 	if r.autoRemove {
 		r.do("set auto-remove=20s")
@@ -471,6 +474,9 @@ func (r *modelRun) startCluster() {
 	r.faulty = pick(r.random, r.through[1:]...)
 	for _, kind := range []bucketType{siblingsBucket, lwwBucket, mergeBucket, linearizableBucket} {
 		bucket := &modelBucket{kind: kind, grouped: r.random.IntN(2) == 0 || r.fault == leaderIsDeposed, keys: map[string]*modelKey{}}
+		if r.fault == ownersAreCutOff {
+			bucket.grouped = false // cutOffOwners hashes the whole key
+		}
 		bucket.level = "quorum"
 		if r.regions == localInOneOfTwo && kind != linearizableBucket {
 			bucket.level = "local"
@@ -806,6 +812,9 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 	if !w.expires.IsZero() {
 		request.Query.Set("expires", w.expires.UTC().Format(time.RFC3339Nano))
 	}
+	if w.ownerless {
+		request.Query.Set("sloppy", "true")
+	}
 	linearizable := bucket.isLinearizable()
 	switch {
 	case token == "":
@@ -835,6 +844,9 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 	var answer api.Object
 	status := r.send(request, &answer)
 	r.checkWrite(bucket, key, w, sent, status, &answer)
+	if status == http.StatusOK && w.ownerless && answer.Receipt.Fallbacks != answer.Receipt.Acked {
+		r.failf("the receipt counts an owner: %+v", answer.Receipt)
+	}
 	// A linearizable write returns the version that it has stored, even if that has already expired.
 	returnsExpired := linearizable && !w.expires.IsZero() && w.expires.Before(sent)
 	if status == http.StatusOK && returnsValue && !returnsExpired {
