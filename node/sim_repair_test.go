@@ -428,6 +428,9 @@ func (s *simulation) seen() eventCounts {
 			if o.Fallbacks > 0 {
 				out["operations with fallbacks"]++
 			}
+			if o.Kind != check.Read && o.Fallbacks > 0 && o.Fallbacks == o.Acked {
+				out[ownerlessWrites]++
+			}
 			if o.Expires != 0 {
 				out["values that expire"]++
 			}

@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/ring"
 )
 
 // run executes one script command and returns its output. Scenario files and seeded plans consist
@@ -37,7 +38,8 @@ import (
 //	                                  txns=3 adds three clients that run transactions;
 //	                                  impatient=20 gives up 20 % of the requests early;
 //	                                  "search" adds index queries; replicas=us names the
-//	                                  regions that are read replicas at some time
+//	                                  regions that are read replicas at some time;
+//	                                  n=2 sets the number of replicas
 //	reindex n1                        remove the index, and add it again a few seconds later
 //	wait 10s
 //	crash n1 n2 [for 5s]              kill -9
@@ -144,6 +146,7 @@ import (
 //	members n1                        the members as n1 sees them; unreachable ones count as alive
 //	reconnected                       wait up to a minute until all nodes see each other as alive
 //	finish                            stop the load, remove all faults, and check the history
+//	check-nothing-recovered           after finish: no write of the load may be in a recovery bucket
 //
 // The following commands need a cluster that was started with the first of them:
 //
@@ -179,6 +182,8 @@ func (s *simulation) run(line string) (out string, err error) {
 		return "", nil
 	case "finish":
 		return s.verdict()
+	case "check-nothing-recovered":
+		return "", s.checkNothingRecovered()
 	case "put", "get", "delete":
 		return s.request(name, args)
 	case "puts", "gets", "deletes":
@@ -645,6 +650,9 @@ func (s *simulation) split(args []string, lasts time.Duration) error {
 			return fmt.Errorf("split %q: want every node in one of the groups", args)
 		}
 	}
+	if l := s.newestRing(); l != nil && l.Phase() != ring.Stable {
+		s.countEvent(splitsInRingChange)
+	}
 	s.breakLinks(lasts, func(from, to string, r *memnet.Rule) {
 		if from != "" && to != "" && groups[from] != groups[to] {
 			r.Cut = true
@@ -764,6 +772,12 @@ func (s *simulation) loadFrom(args []string) error {
 			c.NoReadRepair = true
 		case "group":
 			err = s.setLoad("n1", func(b *api.Bucket) { b.Group = value })
+		case "n":
+			var n int
+			n, err = strconv.Atoi(value)
+			if err == nil {
+				err = s.setLoad("n1", func(b *api.Bucket) { b.N = n })
+			}
 		case "search":
 			c.Search = true
 			err = s.setLoad("n1", func(b *api.Bucket) { b.Index = []string{verify.SearchIndex} })
