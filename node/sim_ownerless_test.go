@@ -169,10 +169,11 @@ func TestOwnerless(t *testing.T) {
 	})
 	withOwnerlessKey(t, "index, watch and TTL", `{"index":["city"]}`, func(a ownerlessTest) {
 		old := a.ok("n2", "PUT", a.path, `{"city":"Oslo"}`)
+		etag := a.ok("n2", "GET", a.path, "").Header.Get("ETag")
 		a.split()
 		a.ok("n1", "PUT", a.sloppy+"&ttl=1m", `{"city":"Rome"}`, context, old.Context)
 		changed := make(chan apiResponse)
-		go func() { changed <- a.call("n2", "GET", a.path+"?wait=50s", "", context, old.Context) }()
+		go func() { changed <- a.call("n2", "GET", a.path+"?wait=50s", "", "If-None-Match", etag) }()
 		a.do("wait 1s")
 		a.heal()
 		assert.Equal(a.t, `{"city":"Rome"}`, (<-changed).value())

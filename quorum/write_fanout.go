@@ -204,8 +204,7 @@ func (w *write) translateLocalError(err error) *request.Error {
 	case errors.Is(err, storage.ErrHintLimit):
 		e.Code = api.CodeInsufficientStorage
 		e.Detail = "no owner of the key can be reached, and " + w.c.nodeName(w.target.layout) + " has reached its limit for hints: nothing was written; bring an owner back, or raise --hint-limit (RONDO_HINT_LIMIT)"
-		e.Outcome = api.NotApplied
-		e.Retry = request.RetryOnOtherOwner
+		e.Outcome = api.NotApplied // the next fallback replica is about as full, and would leave the outcome unknown
 	case !w.started || message.NotApplied(err):
 		e.Outcome = api.NotApplied
 		e.Retry = request.RetryOnOtherOwner
