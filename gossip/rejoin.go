@@ -167,8 +167,14 @@ func (r *rejoiner) joinRound() {
 		})
 	}
 	_ = dials.Wait() // failures are in lastErr
-	r.conflicts.reachedSeed.Store(reached > 0 && r.table.currentView().livePeers == 0)
-	r.seedsTried.Store(true)
+
+	// A seed that responds but is no peer may be in another ring, which only the next round can tell.
+	reachedNoPeer := reached > 0 && r.table.currentView().livePeers == 0
+	wasKnown := r.conflicts.reachedSeed.Swap(reachedNoPeer)
+	isUndecided := reachedNoPeer && !wasKnown && len(r.conflicts.otherRings()) > 0 && !r.table.isOutOfService()
+	if !isUndecided {
+		r.seedsTried.Store(true)
+	}
 	r.logJoinOutcome(reached, lastErr)
 }
 

@@ -112,6 +112,22 @@ func TestOwnerless(t *testing.T) {
 		a.heal()
 		a.wantValues("n2", a.path, "3", "1") // it cannot replace what it has not seen
 	})
+	withOwnerlessKey(t, "blind delete through the last owner", siblings, func(a ownerlessTest) {
+		owners := a.owners("b", a.key)
+		a.split()
+		a.ok("n1", "PUT", a.sloppy, "1")
+		a.do("crash "+owners[0]+" "+owners[1], "heal", "wait 20s")
+		a.ok("n1", "DELETE", a.sloppy, "")
+		a.do("start " + owners[0] + " " + owners[1])
+		a.heal()
+		a.wantValues("n1", a.path+"?r=all")
+	})
+	withOwnerlessKey(t, "lww is not dated ahead", lww, func(a ownerlessTest) {
+		a.tryToCollect()
+		a.split()
+		a.do("clock n1 -1h", "clock n4 -1h", "wait 5s")
+		assert.Equal(a.t, notApplied503, a.call("n1", "PUT", a.sloppy, "1").summary())
+	}, "set cluster-time=off")
 	withOwnerlessKey(t, "delete", siblings, func(a ownerlessTest) {
 		old := a.ok("n2", "PUT", a.path, "1")
 		a.split()

@@ -25,18 +25,18 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	require.Equal(t, versionRange{4, 4}, mine)
+	require.Equal(t, versionRange{5, 5}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64
 		// of this build (mine) or of the other one (theirs), where they refuse each other
 		upgrade string
 	}{
-		{theirs: versionRange{3, 3}, upgrade: "theirs"},
-		{theirs: versionRange{1, 4}, version: 4},
-		{theirs: versionRange{1, 9}, version: 4},
-		{theirs: versionRange{4, 4}, version: 4},
-		{theirs: versionRange{5, 9}, upgrade: "mine"},
+		{theirs: versionRange{4, 4}, upgrade: "theirs"},
+		{theirs: versionRange{1, 5}, version: 5},
+		{theirs: versionRange{1, 9}, version: 5},
+		{theirs: versionRange{5, 5}, version: 5},
+		{theirs: versionRange{6, 9}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{

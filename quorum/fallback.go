@@ -105,7 +105,7 @@ func (f *fanOut) sendToFallback(ownerReply writeReply) bool {
 		start := time.Now()
 		reply := writeReply{index: ownerReply.index, synced: ownerReply.synced}
 		reply.ownerErr = ownerReply.err
-		reply.fallback, reply.err = send.run(first)
+		reply.fallback, reply.more, reply.err = send.run(first)
 		reply.took = time.Since(start)
 		if reply.err == nil {
 			c.config.Observer.Event(EventFallbackWrite, 1)
@@ -128,24 +128,28 @@ type fallbackWrite struct {
 }
 
 // run tries one fallback replica after another, starting with id, until one succeeds. It returns
-// the last one that it tried.
-func (f fallbackWrite) run(id ring.NodeID) (ring.NodeID, error) {
+// the last one that it tried, and whether that has further versions.
+func (f fallbackWrite) run(id ring.NodeID) (last ring.NodeID, more bool, err error) {
 	for {
 		deadline := f.deadline
 		if now := time.Now(); now.Before(f.clientDeadline) { // leave time for another one
 			deadline = halfway(now, f.clientDeadline)
 		}
 		ctx, cancel := context.WithDeadline(context.Background(), deadline)
-		_, err := f.candidates.c.callNode(ctx, peer.OpFallback, id, f.candidates.layout.Version(), f.payload)
+		encoded, err := f.candidates.c.callNode(ctx, peer.OpFallback, id, f.candidates.layout.Version(), f.payload)
 		cancel()
+		if err == nil {
+			response, err := message.Decode(encoded, replica.FallbackResponse{})
+			return id, response.More, err
+		}
 
 		now := time.Now()
-		if err == nil || !now.Before(f.deadline) {
-			return id, err
+		if !now.Before(f.deadline) {
+			return id, false, err
 		}
 		next := f.candidates.next(f.owner, now)
 		if next == "" {
-			return id, err
+			return id, false, err
 		}
 		id = next
 	}

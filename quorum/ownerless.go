@@ -8,6 +8,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
+	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -37,7 +38,7 @@ func (t *target) allowsFallbackCoordinator(id ring.NodeID) bool {
 }
 
 // forRole returns the target for a coordinator in a role. A fallback replica may also be a pending owner.
-// Its hint is no replica, so it sends the object to itself as to any other node.
+// Its hint is not a replica, so it sends the object to itself as to any other node.
 func (t *target) forRole(role coordinatorRole) *target {
 	if role != roleFallback {
 		return t
@@ -101,6 +102,9 @@ func (c *Coordinator) routeToFallback(ctx context.Context, p writePlan) (WriteRe
 	return WriteResult{}, f.finalError(ctx)
 }
 
+// maxTimestampLead is how far a fallback replica may date a write ahead of its clock in an lww bucket.
+const maxTimestampLead = 10 * time.Second
+
 // updateStore applies fn to this node's replica of the key or, on a fallback replica, to its hint.
 func (w *write) updateStore(t *target, fn updateFunc) ([]byte, error) {
 	if w.role != roleFallback {
@@ -108,6 +112,11 @@ func (w *write) updateStore(t *target, fn updateFunc) ([]byte, error) {
 		return object, err
 	}
 	return w.c.store.UpdateHint(t.replicas[0], w.key, func(hinted vclock.Object, actor vclock.Actor, timestampFloor uint64) (vclock.Object, error) {
+		if t.bucket.LWW && timestampFloor > version.Nanos(w.c.config.Now().Add(maxTimestampLead)) {
+			e := request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and the write could win against later ones, because the cluster time was once ahead of the clock of %s: nothing was written", w.c.nodeName(t.layout))
+			e.Retry = request.RetryOnOtherOwner
+			return vclock.Object{}, e
+		}
 		w.version.Actor = actor
 		return fn(hinted, timestampFloor)
 	})

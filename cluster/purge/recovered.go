@@ -37,7 +37,7 @@ func (p *Purger) SaveUnmerged(ctx context.Context, key ring.Key, object vclock.O
 			values = append(values, deleteMarker(version))
 		}
 	}
-	return p.saveRecovered(ctx, key, values, "this node or their coordinator was removed from the ring while it was unreachable")
+	return p.saveRecovered(ctx, key, values, "this node was removed from the ring while it was unreachable, or a fallback replica had a slow clock")
 }
 
 // deleteMarker returns the value that stands for a delete. A tombstone would be invisible, and soon be

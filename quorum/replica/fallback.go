@@ -25,7 +25,13 @@ func (r *Replica) ServeFallback(ringVersion uint64, req *FallbackRequest) (Fallb
 
 	response := FallbackResponse{RingVersion: own.Version()}
 	if req.Owner != "" {
-		return response, r.storeHint(own, ringVersion, n, req)
+		if err := r.storeHint(own, ringVersion, n, req); err != nil {
+			return FallbackResponse{}, err
+		}
+		// A blind write must also replace the versions that no owner has received yet.
+		_, digest, err := r.store.MergedHintedObject(req.Key)
+		response.More = digest != ring.Digest(req.Object)
+		return response, err
 	}
 	read := r.store.MergedHintedObject
 	if req.Leftover {

@@ -187,6 +187,7 @@ type FallbackResponse struct {
 	RingVersion uint64 // of the fallback replica
 	Digest      uint64 // of Object
 	Object      []byte // the merged hints or the leftover; empty if there is none, or if the request stored a hint
+	More        bool   // the request stored a hint, and the merged hints differ from its object
 }
 
 // Wire encodes or decodes the response.
@@ -194,6 +195,7 @@ func (m *FallbackResponse) Wire(c *wire.Codec) {
 	c.Fixed64(&m.RingVersion)
 	c.Fixed64(&m.Digest)
 	c.Bytes(&m.Object)
+	c.Bools(&m.More)
 	c.Check(len(m.Object) > 0 || m.Digest == 0, "digest without an object")
 }
 
