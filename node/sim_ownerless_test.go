@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -28,6 +29,9 @@ type ownerlessTest struct {
 // withOwnerlessKey runs a subtest with a bucket that has these settings. setup precedes the cluster's start.
 func withOwnerlessKey(t *testing.T, name, settings string, test func(a ownerlessTest), setup ...string) {
 	t.Run(name, func(t *testing.T) {
+		if name != "blind" {
+			race.SkipSlow(t)
+		}
 		withAPI(t, append(setup, "cluster 5"), func(t *testing.T, a *apiTest) {
 			a.createBucket("b", settings)
 			for _, key := range numberedKeys(1000) {
@@ -128,6 +132,15 @@ func TestOwnerless(t *testing.T) {
 		a.do("clock n1 -1h", "clock n4 -1h", "wait 5s")
 		assert.Equal(a.t, notApplied503, a.call("n1", "PUT", a.sloppy, "1").summary())
 	}, "set cluster-time=off")
+	withOwnerlessKey(t, "a deleted or expired sibling is no absence", siblings, func(a ownerlessTest) {
+		a.ok("n2", "PUT", a.path, "1")
+		a.split()
+		written := a.ok("n1", "PUT", a.sloppy+"&ttl=1s", "2")
+		a.do("wait 2s")
+		assert.Equal(a.t, 503, a.call("n1", "GET", a.sloppy, "").Status, "expired")
+		a.ok("n1", "DELETE", a.sloppy, "", context, written.Context)
+		assert.Equal(a.t, 503, a.call("n1", "GET", a.sloppy, "").Status, "deleted")
+	})
 	withOwnerlessKey(t, "delete", siblings, func(a ownerlessTest) {
 		old := a.ok("n2", "PUT", a.path, "1")
 		a.split()

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/gossip"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // The delay gives requests time to arrive before the settings that n3 has missed.
@@ -140,6 +141,7 @@ func TestOriginalDoesNotDisplaceAMovedNode(t *testing.T) {
 }
 
 func TestCloneMeetsItsCluster(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"deploy join=all eu=3 spare=eu,eu,eu", "wait 2s"}, func(t *testing.T, a *apiTest) {
 		originals := a.s.hosts[:3]
 		copies := a.s.hosts[3:]
@@ -160,6 +162,7 @@ func TestCloneMeetsItsCluster(t *testing.T) {
 }
 
 func TestOldHostsDoNotStopAMovedCluster(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"deploy join=all eu=3 spare=eu,eu,eu", "wait 2s", "drain n1 n2 n3"}, func(t *testing.T, a *apiTest) {
 		moved := a.s.hosts[3:]
 		for i := range moved {

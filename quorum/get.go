@@ -16,7 +16,7 @@ import (
 // replicas of each set hold the result, so that no later quorum read returns anything older.
 //
 // Fallback replicas count only for this read. If the receipt lists any, a later read may be older
-// until they have handed off their hints. If they have nothing, the read needs an owner.
+// until they have handed off their hints. If they have no value, the read needs an owner.
 //
 // Errors are of type *request.Error. The caller must not modify the object's values, which may be
 // shared with the store.

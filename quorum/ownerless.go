@@ -70,7 +70,7 @@ func checkOwnerlessWrite(p *writePlan) *request.Error {
 	case p.value.Restore != nil:
 		return request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and an import or a restore needs one: nothing was written")
 	case isBlindDelete && !p.target.bucket.LWW:
-		return request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and a delete without a context would leave the values that only they have: nothing was written; send the Rondo-Context of an earlier read or write")
+		return request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and a delete without a context would leave the values that only they have: nothing was written; send the Rondo-Context of an earlier read or write (--context-file)")
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
+	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -170,13 +171,23 @@ func (a *readAttempt) awaitQuorum(ctx context.Context) *request.Error {
 	return nil
 }
 
+// isAbsenceUnconfirmed reports whether no value was found so far, and no current owner has responded. A
+// fallback replica has only the writes of an outage, so even its tombstone may leave a sibling on the owners.
+func (a *readAttempt) isAbsenceUnconfirmed() bool {
+	if !a.target.absenceNeedsOwner || a.tally.HeardFromOwner() {
+		return false
+	}
+	found := a.c.VisibleObject(version.ResolveSiblings(a.target.bucket.Type(), a.tally.Merged()))
+	return found.CountValues() == 0
+}
+
 // sendFollowUpRequests sends the requests that are specific to reads, and returns the progress for
 // quorumCall. It fetches objects whose digests differ, and asks fallback replicas once no owner is
 // left.
 func (a *readAttempt) sendFollowUpRequests(ctx context.Context) quorumProgress {
 	for {
 		verdict := a.tally.Verdict()
-		needsOwner := verdict == tally.Won && a.target.absenceNeedsOwner && a.tally.AbsenceUnconfirmed()
+		needsOwner := verdict == tally.Won && a.isAbsenceUnconfirmed()
 		switch {
 		case a.outOfMemory, verdict == tally.Won && !needsOwner:
 			return quorumProgress{verdict: tally.Won}

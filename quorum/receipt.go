@@ -188,7 +188,7 @@ func (a *readAttempt) quorumError(ctxErr error) *request.Error {
 	short := a.target.shortfall(a.tally.RequiredQuorums, a.tally.ObjectKnown)
 	detail := short.explain("the read", failed) + a.target.unreachableRegionAdvice(short, a.options.replicaUse())
 	if a.tally.Verdict() == tally.Won {
-		detail = "the fallback replicas do not have the key, and only an owner can tell whether it exists, but " + describeFailures(failed)
+		detail = "the fallback replicas have no value for the key, and only an owner can tell whether it exists, but " + describeFailures(failed)
 	}
 	return a.newError(missingQuorumCode(a.results, ctxErr), ctxErr, failed, detail)
 }

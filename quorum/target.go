@@ -40,7 +40,7 @@ type target struct {
 	// sloppy means that fallback replicas may replace owners that are down.
 	sloppy bool
 
-	// absenceNeedsOwner means that a read fails if it reaches only fallback replicas that have nothing.
+	// absenceNeedsOwner means that a read fails if it reaches only fallback replicas that have no value.
 	// It is false for the reads of a write, which then has nothing to replace.
 	absenceNeedsOwner bool
 

@@ -155,12 +155,8 @@ func (r *Read) ReplicasToFetch() Set {
 	return sources
 }
 
-// AbsenceUnconfirmed reports whether nothing was found so far, and no current owner has said so. A
-// fallback replica has only the writes of an outage, and a pending owner may not have the key yet.
-func (r *Read) AbsenceUnconfirmed() bool {
-	owners := r.Owners.Replicas &^ r.Fallbacks
-	return r.ObjectKnown&owners == 0 && r.Merged().Empty()
-}
+// HeardFromOwner reports whether the object of a current owner is known.
+func (r *Read) HeardFromOwner() bool { return r.ObjectKnown&r.Owners.Replicas&^r.Fallbacks != 0 }
 
 // HasResponded reports whether replica i has sent its digest or its object.
 func (r *Read) HasResponded(i int) bool { return r.hasDigest.Has(i) }
