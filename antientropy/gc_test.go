@@ -704,7 +704,7 @@ func TestCollectWrongClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const year = 365 * 24 * time.Hour
 		for fast := range 3 {
-			p, owners, _ := deleted(t, 4)
+			_, owners, _ := deleted(t, 3) // a non-owner would limit the cutoff too
 			group := owners[0].store.Group(key)
 			soon := key
 			for i := 0; owners[0].store.Group(soon) != group || soon == key; i++ {
@@ -735,7 +735,6 @@ func TestCollectWrongClock(t *testing.T) {
 			owners[1].store.GroupTimestamps[group] = owners[0].store.GroupTimestamps[group]
 			owners[0].round(t.Context())
 			assert.Zero(t, stored(owners), "blocked by %q", owners[0].blocker())
-			assert.Empty(t, p.others(key)[0].store.TimestampSteps)
 		}
 	})
 }

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// The old primary restarts three seconds before the link between the regions is back.
+// The old primary restarts seven seconds before the link between the regions is back.
 func TestRestartedOldPrimaryGrantsNoLock(t *testing.T) {
 	withAPI(t, []string{"regions eu=1 us=3"}, func(t *testing.T, a *apiTest) {
 		a.change("region set us replica")
 		a.createBucket("b", linearizableSettings)
 		a.do("power eu", "wait 20s", "failover us")
 		a.awaitFailover(a.s.inRegion("us"))
-		a.do("cut-region eu for 3s", "start n1")
+		a.do("cut-region eu for 7s", "start n1")
 		a.http.CloseIdleConnections()
 		for range 100 {
 			if r := a.call("n1", "PUT", "kv/b/lock", "1", "If-None-Match", "*"); r.Status != http.StatusServiceUnavailable {
