@@ -314,6 +314,9 @@ func (t *nodeTable) encodedRingSummary() []byte {
 func (t *nodeTable) supersede(by uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.closed {
+		return
+	}
 	t.markSuperseded(by)
 	t.rebuildView()
 }
