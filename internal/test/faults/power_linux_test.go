@@ -16,7 +16,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
@@ -275,7 +274,11 @@ func (c *powered) checkDurable(victim *proc.Process, others []*proc.Process, key
 	one, err := client.New(client.Config{Nodes: []string{victim.URL()}, Timeout: time.Second})
 	c.must(err)
 	defer one.Close()
-	c.until(readyTime, func(ctx context.Context) error { return admin.CheckLive(ctx, one) })
+	// A restarted node serves only once it has given up on asking the others for newer settings.
+	c.until(readyTime, func(ctx context.Context) error {
+		_, err := one.With(client.Options{R: "1"}).Get(ctx, "alone", keys[0])
+		return err
+	})
 	var missing []string
 	for _, key := range keys {
 		object, err := one.With(client.Options{R: "1"}).Get(c.t.Context(), "alone", key)
