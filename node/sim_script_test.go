@@ -422,6 +422,12 @@ func (s *simulation) eachHost(name string, args []string, lasts time.Duration) e
 			}
 		}
 	}
+	// A start takes time, in which the remaining machines must not sync their disks.
+	for _, h := range hosts {
+		if name == "blackout" && h.node != nil {
+			s.loseUnsyncedData(h, memdisk.Nothing)
+		}
+	}
 	for _, h := range hosts {
 		if err := s.oneHost(name, h, lasts); err != nil {
 			return err
@@ -438,9 +444,6 @@ func (s *simulation) oneHost(name string, h *simHost, lasts time.Duration) error
 			s.after(lasts, func() error { return s.boot(h) })
 		}
 	case "blackout":
-		if h.node != nil {
-			s.loseUnsyncedData(h, memdisk.Nothing)
-		}
 		return s.boot(h)
 	case "lose":
 		if h.node != nil {
