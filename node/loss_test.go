@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -56,6 +57,11 @@ func TestLostJournal(t *testing.T) {
 // repair.
 func (c *cluster) equal(name string, keys int) {
 	c.t.Helper()
+	// A restarted node can be ready before n1's backoff from dialing it has ended.
+	c.await(10*time.Second, "n1 to reach all replicas", func() error {
+		_, _, b := c.do("GET", c.url("n1")+"/v1/explain/b/k0", "")
+		return poll.Expect(!strings.Contains(string(b), `"ok":false`), "%s", b)
+	})
 	for i := range keys {
 		_, _, b := c.do("GET", c.url("n1")+"/v1/explain/b/k"+strconv.Itoa(i), "")
 		var explained struct {
