@@ -311,7 +311,7 @@ type Results struct {
 	Results []Result `json:"results"`
 }
 
-// ArrayElements yields the elements of a valid JSON list of objects, unchanged.
+// ArrayElements yields the elements of a valid JSON array, unchanged.
 func ArrayElements(list []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for rest := bytes.TrimSpace(list); len(rest) > 1; {

@@ -363,7 +363,7 @@ func (f *replica) List(_ context.Context, bucket string, o quorum.ListOptions) (
 		if o.By == "" && rest >= o.From && (o.To == "" || rest < o.To) {
 			found[k.Name] = k.Name
 		}
-		values := fields.EncodeIndexValues(fields.ExtractFields(shown(object), o.By), o.By)
+		values := fields.AllValues(fields.ExtractFields(shown(object), o.By), o.By)
 		if entry, ok := fields.FirstMatch(ranges, values, k.Name, o.Reverse); ok && o.By != "" {
 			found[entry] = k.Name
 		}

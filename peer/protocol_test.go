@@ -25,18 +25,18 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	require.Equal(t, versionRange{5, 5}, mine)
+	require.Equal(t, versionRange{6, 6}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64
 		// of this build (mine) or of the other one (theirs), where they refuse each other
 		upgrade string
 	}{
-		{theirs: versionRange{4, 4}, upgrade: "theirs"},
-		{theirs: versionRange{1, 5}, version: 5},
-		{theirs: versionRange{1, 9}, version: 5},
-		{theirs: versionRange{5, 5}, version: 5},
-		{theirs: versionRange{6, 9}, upgrade: "mine"},
+		{theirs: versionRange{5, 5}, upgrade: "theirs"},
+		{theirs: versionRange{1, 6}, version: 6},
+		{theirs: versionRange{1, 9}, version: 6},
+		{theirs: versionRange{6, 6}, version: 6},
+		{theirs: versionRange{7, 9}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{

@@ -38,7 +38,6 @@ func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budge
 		r.Err = e
 	}
 	succeed := func(r *Read, result ReadResult) {
-		r.stored = result.Object
 		result.Object = c.VisibleObject(result.Object)
 		if e := limit.add(result.Object); e != nil {
 			fail(r, e)

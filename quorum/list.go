@@ -51,6 +51,9 @@ type ListOptions struct {
 	By string
 	Is []string
 
+	// IgnoreMembers keeps a search from matching the members of arrays and sets, as DynamoDB does.
+	IgnoreMembers bool
+
 	Limit  int           // maximum number of keys, from 1 to api.MaxPageKeys
 	Cursor string        // ListPage.Cursor of the previous page; "" for the first page
 	R      request.Level // read quorum; Unset means the bucket's setting

@@ -3,8 +3,8 @@ package quorum
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -14,9 +14,7 @@ import (
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
-	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -84,7 +82,7 @@ func newSearchSource(p *pager, settings *request.Bucket) (*searchSource, *reques
 	return &searchSource{
 		pager:     p,
 		scanner:   newPartitionScanner(p),
-		query:     replica.SearchQuery{Index: options.By, Ranges: ranges},
+		query:     replica.SearchQuery{Index: options.By, Ranges: ranges, WithMembers: fields.HasMembers(options.By) && !options.IgnoreMembers},
 		matches:   map[string]searchMatch{},
 		batchSize: min(options.Limit, initialSearchBatch),
 	}, nil
@@ -99,13 +97,23 @@ func (s *searchSource) scan(ctx context.Context) (scanResult, *request.Error) {
 	for {
 		result, err := s.scanner.scan(ctx, req, scanWindow{end: ring.MaxPartitions}, s.rankByFewestNodes)
 		if err == nil {
-			return result, s.updateReceipt(result.layout)
+			return result, cmp.Or(s.checkOversizedKeys(result), s.updateReceipt(result.layout))
 		}
 		if err.Code != api.CodeIndexBuilding || !s.awaitIndexBuild(ctx) {
 			return scanResult{}, err
 		}
 		s.scanner.retryBuildingIndexes()
 	}
+}
+
+// checkOversizedKeys returns an error if a replica has more oversized keys than it examines.
+func (s *searchSource) checkOversizedKeys(result scanResult) *request.Error {
+	for _, response := range result.responses {
+		if key := response.ExcessOversizedKey; key != "" {
+			return request.Reject(api.CodeConflict, "the index %s cannot be searched, because more than %d keys on one node, such as %q, have more than %d members or %d KiB of index entries in that field: shorten or delete them, or store each member under its own key in a key group", s.query.Index, replica.MaxOversizedKeys, key, fields.MaxMembers, fields.MaxMemberBytes>>10)
+		}
+	}
+	return nil
 }
 
 // awaitIndexBuild sleeps briefly, and reports whether the search should try again.
@@ -221,8 +229,8 @@ func (s *searchSource) newReads(candidates []listCandidate) (reads []*Read, cand
 // recordIfMatch checks the result of a quorum read against the query, and records the key if it
 // matches.
 func (s *searchSource) recordIfMatch(read *Read) *request.Error {
-	addToSearchReceipt(s.page.Receipt, &read.Result.Receipt)
-	values := fields.EncodeIndexValues(s.indexedDocuments(read), s.query.Index)
+	CombineReceipts(s.page.Receipt, &read.Result.Receipt)
+	values := s.indexedValues(read.Result.Object)
 	entry, matches := fields.FirstMatch(s.query.Ranges, values, read.Key.Name, s.options.Reverse)
 	if !matches {
 		return nil
@@ -236,23 +244,13 @@ func (s *searchSource) recordIfMatch(read *Read) *request.Error {
 	return nil
 }
 
-// indexedDocuments returns the JSON objects of a read, for evaluating the query. In a bucket with
-// resolve=merge, it omits fields that were changed by adding to them: their merged value may not exist
-// on any single replica, so the index has no entry for it.
-func (s *searchSource) indexedDocuments(read *Read) []map[string]json.RawMessage {
-	index := s.query.Index
-	if !read.stored.IsDocument() {
-		return fields.ExtractFields(read.Result.Object, index)
+// indexedValues returns the encoded values by which an object, as readers see it, can match the query.
+func (s *searchSource) indexedValues(object vclock.Object) iter.Seq[string] {
+	documents := fields.ExtractFields(object, s.query.Index)
+	if s.query.WithMembers {
+		return fields.AllValues(documents, s.query.Index)
 	}
-
-	release := document.Reserve(read.stored.Siblings)
-	defer release()
-	now := version.Nanos(s.c.config.Now())
-	merged, expiry, err := version.JoinDocuments(read.stored, now)
-	if err != nil || version.HasExpired(expiry, now) { // the read has already logged the error
-		return nil
-	}
-	return []map[string]json.RawMessage{{index: merged.AssignedValueAt(fields.SplitPath(index))}}
+	return slices.Values(fields.EncodeIndexValues(documents, s.query.Index))
 }
 
 // keyCount implements entrySource.
@@ -312,8 +310,8 @@ func (s *searchSource) updateReceipt(layout *ring.Layout) *request.Error {
 	return nil
 }
 
-// addToSearchReceipt merges the receipt of one quorum read into the receipt of a page.
-func addToSearchReceipt(page, read *api.Receipt) {
+// CombineReceipts merges the receipt of one quorum read, or of another page, into the receipt of a page.
+func CombineReceipts(page, read *api.Receipt) {
 	keepLowestReplicaCounts(page, read)
 	page.Agreed = page.Agreed && read.Agreed
 	page.Repaired += read.Repaired

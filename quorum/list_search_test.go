@@ -89,8 +89,7 @@ func TestSearchesMatchSortedList(t *testing.T) {
 	checkSearches(t, indexed, writeOrder)
 }
 
-// The same with resolve=merge, where several nodes set and add to fields of one document. A field
-// is indexed unless something was added to it since it was last set.
+// The same with resolve=merge, where several nodes set and add to fields of one document.
 func TestSearchesWhereValuesMerge(t *testing.T) {
 	race.SkipSlow(t)
 	checkSearches(t, request.Bucket{N: 3, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Index: "t", Merge: true}, changeOrder)
@@ -116,7 +115,11 @@ func changeOrder(s *searchStep, before []order) (request.Value, bool, []order) {
 	case s.remove:
 		return patch(`{"t":null}`), false, nil
 	case s.c == 0 && s.fresh:
-		return patch(`{"t":{"$add":1}}`), false, nil
+		total := 1
+		if len(before) > 0 {
+			total += before[0].t
+		}
+		return patch(`{"t":{"$add":1}}`), false, []order{{t: total}}
 	case s.c == 0:
 		return s.value(), false, []order{s.order}
 	case s.fresh:
@@ -309,8 +312,8 @@ func TestSearchErrors(t *testing.T) {
 // One of three regions is removed while a search with r=each reads the keys of a page.
 func TestPageReceiptDuringRegionChange(t *testing.T) {
 	r := &api.Receipt{N: 9, Required: 6, Replied: 6}
-	addToSearchReceipt(r, &api.Receipt{N: 6, Required: 4, Replied: 4})
-	addToSearchReceipt(r, &api.Receipt{N: 6, Required: 4, Replied: 5})
+	CombineReceipts(r, &api.Receipt{N: 6, Required: 4, Replied: 4})
+	CombineReceipts(r, &api.Receipt{N: 6, Required: 4, Replied: 5})
 	assert.Equal(t, 6, r.N)
 	assert.Equal(t, 4, r.Required)
 	assert.Equal(t, 4, r.Replied)

@@ -86,7 +86,7 @@ func rejectSiblings(value *request.Value) *request.Error {
 // rejectLinearizableOptions rejects revisions and idempotency keys, for all other bucket types.
 func rejectLinearizableOptions(options *WriteOptions) *request.Error {
 	if options.MustExist {
-		return request.Reject(api.CodeInvalidArgument, "the condition %q needs a linearizable bucket: set consistency=linearizable on a new bucket before its first write", api.Exists)
+		return request.Reject(api.CodeInvalidArgument, "the condition %q (If-Match: *) needs a linearizable bucket, or a PATCH in a merge bucket: set consistency=linearizable or resolve=merge on a new bucket before its first write", api.Exists)
 	}
 	hasRevision := options.Context != nil && options.Context.IsRevision()
 	if !hasRevision && options.ID == (register.ID{}) && options.Turn == 0 {

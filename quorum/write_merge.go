@@ -38,6 +38,9 @@ const (
 type mergeProtocol struct{ leaderless }
 
 func (mergeProtocol) check(value request.Value, options WriteOptions) *request.Error {
+	if value.Patch {
+		options.MustExist = false // the one condition that is allowed here
+	}
 	return cmp.Or(rejectSiblings(&value), rejectLinearizableOptions(&options))
 }
 
@@ -67,6 +70,7 @@ func baseReadOptions(t *target, value *request.Value, options *WriteOptions) Rea
 		read.Session = options.Context
 	}
 	read.forWrite = true
+	read.checksExistence = options.MustExist
 	return read
 }
 

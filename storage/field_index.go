@@ -54,15 +54,21 @@ type fieldIndex struct {
 // The flags in the definition of an index.
 const (
 	indexComplete    = 1 << iota
-	indexLongEntries // without it, values were truncated at shortEntryValueLen
+	indexLongEntries // since format 5; before, values were truncated at 2,048 bytes
+	indexMembers     // since format 7; before, counters, arrays and sets had no entries
 )
 
-// shortEntryValueLen is the length at which values were truncated before format 5.
-const shortEntryValueLen = 2048
+// isOutdated reports whether an index that was stored with these flags may lack entries.
+func (x *fieldIndex) isOutdated(flags byte) bool {
+	if fields.HasMembers(x.fields) { // true of all indexes that can have counters
+		return flags&indexMembers == 0
+	}
+	return flags&indexLongEntries == 0
+}
 
 // putDefinition adds the index's record.MetaFieldIndex record to a batch.
 func (x *fieldIndex) putDefinition(batch *leveldb.Batch, complete bool) {
-	flags := byte(indexLongEntries)
+	flags := byte(indexLongEntries | indexMembers)
 	if complete {
 		flags |= indexComplete
 	}
@@ -104,7 +110,7 @@ func (f *FieldIndexes) idExists(id uint64) bool {
 }
 
 // load loads the definitions of the indexes. After a start that skipped records, any entry may be
-// wrong, so load drops all indexes, and the next SetIndexes rebuilds them.
+// wrong, so load drops all indexes, and the next SetIndexes rebuilds them. It does the same with outdated ones.
 func (f *FieldIndexes) load() error {
 	byBucket := map[string][]*fieldIndex{}
 	var changes leveldb.Batch
@@ -120,10 +126,10 @@ func (f *FieldIndexes) load() error {
 		}
 		index := &fieldIndex{id: binary.BigEndian.Uint64(dbKey[prefixLen:]), bucket: bucket, fields: names}
 		index.complete.Store(value[0]&indexComplete != 0)
-		if value[0]&indexLongEntries == 0 {
-			if keep, err := f.upgrade(index, &changes); !keep {
-				return err
-			}
+		if index.isOutdated(value[0]) {
+			f.db.log.Info("rebuilding an index of an older format", "bucket", ring.BucketName(bucket), "fields", names)
+			changes.Delete(dbKey)
+			return nil
 		}
 		byBucket[bucket] = append(byBucket[bucket], index)
 		return nil
@@ -133,29 +139,6 @@ func (f *FieldIndexes) load() error {
 		return err
 	}
 	return f.db.writeSynced(&changes)
-}
-
-// upgrade keeps an index without indexLongEntries if none of its values was truncated. Otherwise queries
-// would miss those entries, so it drops the index, and the next SetIndexes rebuilds it.
-func (f *FieldIndexes) upgrade(index *fieldIndex, changes *leveldb.Batch) (keep bool, err error) {
-	err = f.db.scan(util.BytesPrefix(record.AppendFieldKey(nil, index.id, "")), func(dbKey, value []byte) error {
-		if _, _, err := record.ParseFieldEntry(dbKey, value); err != nil {
-			return f.db.reportCorruptMetadata(err)
-		}
-		if binary.BigEndian.Uint16(value) == shortEntryValueLen {
-			return errStopScan
-		}
-		return nil
-	})
-	if errors.Is(err, errStopScan) {
-		changes.Delete(record.FieldIndexKey(index.id))
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	index.putDefinition(changes, index.complete.Load())
-	return true, nil
 }
 
 // resumeBackgroundTasks continues the builds and cleanups that the previous run did not finish.
@@ -301,8 +284,8 @@ func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object
 	for _, index := range indexes {
 		indexedFields = append(indexedFields, index.fields)
 	}
-	oldValues := fields.EntryValues(old, indexedFields)
-	newValues := fields.EntryValues(new, indexedFields)
+	oldValues := fields.EntryValues(name, old, indexedFields)
+	newValues := fields.EntryValues(name, new, indexedFields)
 
 	for i, index := range indexes {
 		sizes := map[string]int{} // by entry
@@ -351,11 +334,12 @@ func (f *FieldIndexes) backfillIndex(index *fieldIndex) error {
 			if err != nil {
 				return f.db.reportCorruptMetadata(err)
 			}
-			if err := f.db.admitIndexEntries(1); err != nil {
+			index.keysScanned.Add(1)
+			entries, err := f.indexObject(index, f.groups.keyInPartition(partition, index.bucket, name))
+			if err != nil {
 				return err
 			}
-			index.keysScanned.Add(1)
-			return f.indexObject(index, f.groups.keyInPartition(partition, index.bucket, name))
+			return f.db.admitIndexEntries(max(1, entries))
 		})
 		if errors.Is(err, errStopScan) {
 			return nil
@@ -380,29 +364,29 @@ func (f *FieldIndexes) backfillIndex(index *fieldIndex) error {
 	return nil
 }
 
-// indexObject adds the entries of one object to an index. It returns errStopScan if the index has
-// been dropped.
-func (f *FieldIndexes) indexObject(index *fieldIndex, key ring.Key) error {
+// indexObject adds the entries of one object to an index, and returns their number. It returns
+// errStopScan if the index has been dropped.
+func (f *FieldIndexes) indexObject(index *fieldIndex, key ring.Key) (int, error) {
 	if err := f.db.checkWritable(); err != nil {
-		return err
+		return 0, err
 	}
 	stripe := f.db.stripeOf(key)
 	stripe.Lock()
 	defer stripe.Unlock()
 	if !f.exists(index) {
-		return errStopScan
+		return 0, errStopScan
 	}
 	object, err := f.db.loadObject(key)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	var batch leveldb.Batch
 	putIndexChanges(&batch, diffIndexEntries([]*fieldIndex{index}, key.Name, vclock.Object{}, object))
 	if batch.Len() == 0 {
-		return nil
+		return 0, nil
 	}
-	return f.db.write(&batch)
+	return batch.Len(), f.db.write(&batch)
 }
 
 // deleteOrphanedEntries deletes the entries of all indexes that have been dropped.

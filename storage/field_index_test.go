@@ -90,31 +90,41 @@ func TestFieldIndex(t *testing.T) {
 	mustClose(t, s)
 }
 
-func TestOldIndexIsRebuiltOnlyIfItHasTruncatedValues(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), CacheBytes: -1}
-	wanted := map[string][]string{"people": {"age", "name"}}
-	s := mustOpen(t, cfg)
-	mustSetIndexes(t, s, wanted)
-	const stringOverhead = 3
-	update(t, s, person(1), jsonValue(`{"age":1,"name":"%s"}`, strings.Repeat("x", shortEntryValueLen-stringOverhead)))
-	wantConsistent(t, s)
-	var old leveldb.Batch
-	for _, index := range s.Indexes().indexesOfBucket("people") {
-		old.Put(record.FieldIndexKey(index.id), record.AppendBucketAndName([]byte{indexComplete}, index.bucket, index.fields))
+func TestIndexesOfOlderFormatsAreRebuilt(t *testing.T) {
+	for name, test := range map[string]struct {
+		flags    byte
+		wantKept []string
+	}{
+		"format 4": {indexComplete, nil},
+		"format 6": {indexComplete | indexLongEntries, []string{"name,age"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := Config{Dir: t.TempDir(), CacheBytes: -1}
+			wanted := map[string][]string{"people": {"tags", "name,age"}}
+			s := mustOpen(t, cfg)
+			update(t, s, person(1), jsonValue(`{"tags":["a","b"]}`))
+			var old leveldb.Batch
+			for id, index := range wanted["people"] {
+				old.Put(record.FieldIndexKey(uint64(id+1)), record.AppendBucketAndName([]byte{test.flags}, "people", index))
+			}
+			require.NoError(t, s.Indexes().db.writeSynced(&old))
+			mustClose(t, s)
+
+			s = mustOpen(t, cfg)
+			var kept []string
+			for _, index := range s.Indexes().indexesOfBucket("people") {
+				kept = append(kept, index.fields)
+			}
+			assert.Equal(t, test.wantKept, kept)
+			mustSetIndexes(t, s, wanted)
+			wantConsistent(t, s)
+			mustClose(t, s)
+
+			s = mustOpen(t, cfg)
+			assert.Len(t, findKeys(t, s, "tags", "", "\xff", false), 2)
+			mustClose(t, s)
+		})
 	}
-	require.NoError(t, s.Indexes().db.writeSynced(&old))
-	mustClose(t, s)
-
-	s = mustOpen(t, cfg)
-	assert.Len(t, findKeys(t, s, "age", "", "\xff", false), 1)
-	assert.Nil(t, s.Indexes().get("people", "name"))
-	mustSetIndexes(t, s, wanted)
-	wantConsistent(t, s)
-	mustClose(t, s)
-
-	s = mustOpen(t, cfg)
-	assert.Len(t, findKeys(t, s, "name", "", "\xff", false), 1)
-	mustClose(t, s)
 }
 
 func TestLargeFieldIsEncodedOnceForAllIndexes(t *testing.T) {

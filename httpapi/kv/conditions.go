@@ -59,7 +59,7 @@ func setWriteContext(c *call.Call, options *quorum.WriteOptions, token string) (
 }
 
 // setWriteConditions stores in options what a write depends on: its context and, in a linearizable
-// bucket, its conditional headers and its idempotency key.
+// bucket, its conditional headers and its idempotency key. Elsewhere, only a patch may have If-Match: *.
 func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOptions) error {
 	header := c.Request.Header
 	token, hasToken, err := contextToken(header, query)
@@ -68,6 +68,7 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 	}
 
 	isConditional := len(header["If-Match"]) > 0 || len(header["If-None-Match"]) > 0
+	patchesExisting := c.Request.Method == http.MethodPatch && requiresExistence(header.Get("If-Match"))
 	switch {
 	case c.Linearizable:
 		token, hasToken, err = tokenFromConditionalHeaders(header, token, hasToken)
@@ -75,8 +76,10 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 			return err
 		}
 		options.ID, err = idempotencyKey(header, c.Now())
-	case len(header["Idempotency-Key"]) > 0 && !isConditional: // clients add one to a condition unasked
+	case len(header["Idempotency-Key"]) > 0 && (!isConditional || patchesExisting): // clients add one to a condition unasked
 		err = problem.Invalid("the header Idempotency-Key needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
+	case patchesExisting:
+		token, hasToken, err = tokenFromConditionalHeaders(header, token, hasToken)
 	default:
 		err = rejectConditionalHeaders(header, "conditional writes and locks need a linearizable bucket. Set consistency=linearizable on a new bucket before its first write. In this one, Rondo-Context makes a write replace exactly what was read")
 	}
@@ -84,6 +87,11 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 		return err
 	}
 	return setWriteContext(c, options, token)
+}
+
+// requiresExistence reports whether an If-Match header asks only that the key has a value.
+func requiresExistence(ifMatch string) bool {
+	return ifMatch == "*" || trimQuotes(ifMatch) == api.Exists
 }
 
 // tokenFromConditionalHeaders translates If-Match or If-None-Match into the equivalent context

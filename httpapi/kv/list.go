@@ -1,8 +1,11 @@
 package kv
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -17,6 +20,9 @@ type ListQuery struct {
 	options quorum.ListOptions
 	sloppy  quorum.BoolOverride // only "false" is supported
 	preview previewSize
+
+	count    bool // respond with the number of keys instead of the keys
+	hasLimit bool // the client has given a limit, which makes a count stop after one page
 }
 
 // ParseListQuery parses the parameters of Handlers.List. It sets c.Prefix and c.IsSearch, on which
@@ -47,13 +53,18 @@ func ParseListQuery(c *call.Call) ListQuery {
 	if query.preview != noPreview && !options.Values {
 		params.RecordError(problem.Invalid("preview shortens values, but this listing has none: add values=true"))
 	}
+	query.count = params.Bool("count")
+	query.hasLimit = params.Has("limit")
+	if query.count && (options.Values || options.Salvage || options.BySector) {
+		params.RecordError(problem.Invalid("count=true returns only a number, from a quorum: omit values, salvage and sectors"))
+	}
 
 	c.Prefix = options.Prefix
 	c.IsSearch = options.By != ""
 	return query
 }
 
-// List serves GET of a bucket: one page of its keys, optionally with their values.
+// List serves GET of a bucket: one page of its keys, optionally with their values, or their number.
 func (h *Handlers) List(c *call.Call, query ListQuery) error {
 	if err := parseBucket(c, call.KVPrefix); err != nil {
 		return err
@@ -73,6 +84,9 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 	ctx, cancel := c.Context()
 	defer cancel()
 	options.Memory = &c.Memory
+	if query.count {
+		return h.count(ctx, c, options, query.hasLimit)
+	}
 	page, err := h.config.Coordinator.List(ctx, c.BucketID, options)
 	if err != nil {
 		return err
@@ -81,6 +95,40 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 		return request.MemoryError()
 	}
 	sendPage(c, &page, options.Values, query.preview)
+	return nil
+}
+
+// count responds with the number of keys on consecutive pages, and the cursor of the last one. It begins
+// no page after half of the timeout.
+func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListOptions, onlyOnePage bool) error {
+	if !onlyOnePage {
+		options.Limit = api.MaxPageKeys
+	}
+	deadline, _ := ctx.Deadline()
+	reserve := time.Until(deadline) / 2
+	page, err := h.config.Coordinator.List(ctx, c.BucketID, options)
+	if err != nil {
+		return err
+	}
+
+	total := len(page.Keys)
+	for page.Cursor != "" && !onlyOnePage && time.Until(deadline) > reserve {
+		options.Cursor = page.Cursor
+		next, err := h.config.Coordinator.List(ctx, c.BucketID, options)
+		if err != nil {
+			break // return the progress so far; if the error persists, the next request reports it
+		}
+		if page.Receipt != nil && next.Receipt != nil {
+			quorum.CombineReceipts(next.Receipt, page.Receipt)
+		}
+		total += len(next.Keys)
+		page = next
+	}
+
+	out := &c.Response
+	out.BeginJSON(http.StatusOK)
+	out.Buf = fmt.Appendf(out.Buf[:0], `{"count":%d`, total)
+	finishPage(c, &page)
 	return nil
 }
 
@@ -101,7 +149,12 @@ func sendPage(c *call.Call, page *quorum.ListPage, withValues bool, preview prev
 		out.FlushIfLarge()
 	}
 	out.Buf = append(out.Buf, ']')
+	finishPage(c, page)
+}
 
+// finishPage sends the fields that follow the keys or their count.
+func finishPage(c *call.Call, page *quorum.ListPage) {
+	out := &c.Response
 	if page.Cursor != "" {
 		out.Buf = append(out.Buf, `,"cursor":`...)
 		out.Buf = appendString(out.Buf, page.Cursor)

@@ -5,13 +5,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -261,43 +259,6 @@ func (s *scanner) readObject(key ring.Key, entry *ScanEntry) (err error) {
 		entry.Object = nil
 		entry.Digest = 0
 		entry.State = vclock.Mixed
-	}
-	return nil
-}
-
-// scanFieldIndex scans the requested ranges of a field index.
-func (s *scanner) scanFieldIndex(ctx context.Context) error {
-	req := s.req
-	visit := func(indexEntry string, valueSize int) bool {
-		entry := ScanEntry{Position: Position{Name: indexEntry}, State: vclock.Live, ValueSize: valueSize}
-		if strings.HasPrefix(indexEntry[valueSize:], req.Prefix) {
-			s.response.Entries = append(s.response.Entries, entry)
-		}
-		return s.recordExamined(ctx, entry.Position, searchCheckInterval)
-	}
-
-	ranges := fields.EntryRanges(req.Page.Search.Ranges)
-	if req.Page.Reverse {
-		slices.Reverse(ranges)
-	}
-	for _, r := range ranges {
-		whole := Span{From: r.From, To: r.To, Reverse: req.Page.Reverse}
-		span := whole.RemainderAfter(req.After.Name)
-		if span.From >= span.To {
-			continue
-		}
-		complete, err := s.replica.store.Find(req.Bucket, req.Page.Search.Index, span.From, span.To, span.Reverse, visit)
-		if err != nil {
-			return fmt.Errorf("search index: %w", err)
-		}
-		if !complete {
-			s.response.Building = true
-			s.response.Entries = nil
-			return nil
-		}
-		if !s.response.Done {
-			return nil
-		}
 	}
 	return nil
 }

@@ -71,6 +71,9 @@ type PageQuery struct {
 type SearchQuery struct {
 	Index  string
 	Ranges []fields.Range // ascending
+
+	// WithMembers is set if the members of arrays and sets match. Otherwise their entries may be incomplete.
+	WithMembers bool
 }
 
 // Span is a range of names within one key group, and therefore within one partition.
@@ -134,6 +137,9 @@ type ScanResponse struct {
 
 	// Building is set if the replica has not finished building the field index. Entries is then empty.
 	Building bool
+
+	// ExcessOversizedKey names an oversized key if there are more than MaxOversizedKeys. Entries is then empty.
+	ExcessOversizedKey string
 
 	// Summary is set with PageQuery.SummaryOnly.
 	Summary Summary
@@ -210,6 +216,7 @@ func (q *PageQuery) wire(c *wire.Codec) {
 
 func (s *SearchQuery) wire(c *wire.Codec) {
 	wire.Text(c, &s.Index)
+	c.Bools(&s.WithMembers)
 	wire.List(c, &s.Ranges, 2, func(r *fields.Range) {
 		wire.Text(c, &r.From)
 		wire.Text(c, &r.To)
@@ -272,6 +279,7 @@ func (r *ScanResponse) Wire(c *wire.Codec) {
 	})
 	if isSearch {
 		c.Bools(&r.Building)
+		wire.Text(c, &r.ExcessOversizedKey)
 	}
 	if r.Page != nil && r.Page.SummaryOnly {
 		r.Summary.wire(c)

@@ -100,6 +100,9 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 	if err != nil {
 		return vclock.Object{}, err
 	}
+	if w.MustExist && !doc.Exists() {
+		return vclock.Object{}, request.Reject(api.CodePreconditionFailed, "the key does not exist: nothing was written")
+	}
 	if !doc.Exists() && doc.ExpiredAt() == 0 {
 		// An older write can revive expired contents, whose counters would then add to the restored ones.
 		change.Floor = w.restoreFloor(replaced)
@@ -153,7 +156,7 @@ func (w *Write) dependsOnUnreadExpiry(object vclock.Object, now uint64) bool {
 // currentDocument returns the document that a change applies to. It is empty if it has expired, and
 // lacks the removed counters that are no longer needed.
 func (w *Write) currentDocument(object vclock.Object, change document.Version) (doc document.Document, expiry uint64, err error) {
-	doc, expiry, err = JoinDocuments(object, w.Base.Now)
+	doc, expiry, err = document.JoinAt(object, w.Base.Now)
 	if err != nil {
 		return doc, 0, err
 	}
@@ -242,54 +245,6 @@ func (w *Write) checkDocumentSize(before, after document.Document, object vclock
 		return nil
 	}
 	return w.checkGrowth(len(before.AppendJSON(nil)), rendered)
-}
-
-// JoinDocuments joins the siblings of a key in a merge bucket. The document expires with the last
-// of them; an expiry of 0 means never.
-//
-// A replica that missed a document, or garbage collected it, may create the key again after the
-// document has expired. The new document must not revive the old one, so the old one is hidden.
-func JoinDocuments(object vclock.Object, now uint64) (doc document.Document, expiry uint64, err error) {
-	object = object.HideOverruled()
-	expired := 0
-	neverExpires := false
-	for _, s := range object.Siblings {
-		neverExpires = neverExpires || s.Expiry == 0
-		expiry = max(expiry, s.Expiry)
-		if s.Expired(now) {
-			expired++
-		}
-	}
-	if neverExpires {
-		expiry = 0
-	}
-	if expired == 0 || expired == len(object.Siblings) {
-		doc, err = document.JoinAll(object.Siblings)
-		return doc, expiry, err
-	}
-
-	docs, err := document.DecodeAll(object.Siblings)
-	if err != nil {
-		return doc, 0, err
-	}
-	var survivors document.Document
-	for i, s := range object.Siblings {
-		if !s.Expired(now) {
-			survivors = document.Join(survivors, docs[i])
-		}
-	}
-	doc = survivors
-	for i, s := range object.Siblings {
-		if !s.Expired(now) {
-			continue
-		}
-		old := docs[i]
-		if survivors.Exists() && !survivors.SharesHistoryWith(old, s.Expiry) {
-			old.Expire(s.Expiry)
-		}
-		doc = document.Join(doc, old)
-	}
-	return doc, expiry, nil
 }
 
 // LargestRemovedCounterCount returns the largest number of removed counters that a sibling of a

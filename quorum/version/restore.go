@@ -71,7 +71,7 @@ func (w *Write) checkStillMissing(object vclock.Object, timestampFloor uint64) e
 	}
 
 	if hasValue && object.IsDocument() { // each version may have removed what the others have kept
-		doc, _, err := JoinDocuments(object, now)
+		doc, _, err := document.JoinAt(object, now)
 		if err != nil {
 			return err
 		}

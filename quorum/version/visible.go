@@ -38,7 +38,7 @@ func Visible(object vclock.Object, clock func() time.Time) (vclock.Object, error
 
 // renderDocument returns an object of a merge bucket with a single JSON value or tombstone.
 func renderDocument(object vclock.Object, now uint64) (vclock.Object, error) {
-	doc, expiry, err := JoinDocuments(object, now)
+	doc, expiry, err := document.JoinAt(object, now)
 	if err != nil {
 		return object, err
 	}

@@ -16,6 +16,6 @@
 //
 // Files: document.go (Document, Join, reading), change.go (Put, Patch, Clear), addition.go ($add and
 // its bounds), counter.go (concurrent additions), expiry.go (contents that have expired), collected.go
-// (interaction with garbage collection), parse.go (JSON input), encode.go (the binary format), and
-// memory.go (the limit on decoded documents).
+// (interaction with garbage collection), parse.go (JSON input), encode.go (the binary format),
+// indexed.go (values for secondary indexes), and memory.go (the limit on decoded documents).
 package document

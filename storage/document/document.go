@@ -2,7 +2,6 @@ package document
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"slices"
 
@@ -181,37 +180,6 @@ func (f field) isObject() bool {
 	}
 	withoutChildren := field{assignments: f.assignments, sums: f.sums}
 	return childrenModified > withoutChildren.lastModified()
-}
-
-// ConcurrentValuesAt returns the concurrent values that clients have assigned to the field at a
-// path, newest first. It includes values that a newer value of an enclosing field hides, and expired
-// ones, because a join may reveal them.
-func (d Document) ConcurrentValuesAt(path []string) (values []json.RawMessage) {
-	current := d.allFields()
-	for _, name := range path {
-		current = current.children[name]
-	}
-	for _, a := range current.assignments {
-		values = append(values, a.value)
-	}
-	return values
-}
-
-// AssignedValueAt returns the value that readers see at a path, if that is a value that a client
-// has assigned. It returns nil for a missing field, an object, and a number that was added to
-// since.
-func (d Document) AssignedValueAt(path []string) json.RawMessage {
-	current := d.root
-	for _, name := range path {
-		if !current.isObject() {
-			return nil
-		}
-		current = current.children[name]
-	}
-	if len(current.assignments) == 0 || current.lastAdditionTime() != 0 || current.isObject() {
-		return nil
-	}
-	return current.assignments[0].value
 }
 
 // Exists reports whether the document exists: it was written, and not deleted since.

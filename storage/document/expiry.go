@@ -91,6 +91,54 @@ func DecodeAll(versions []vclock.Sibling) ([]Document, error) {
 	return docs, nil
 }
 
+// JoinAt joins the siblings of a key as they read at a time, in nanoseconds since 1970. The document
+// expires with the last of them; an expiry of 0 means never.
+//
+// A replica that missed a document, or garbage collected it, may create the key again after the
+// document has expired. The new document must not revive the old one, so the old one is hidden.
+func JoinAt(object vclock.Object, now uint64) (doc Document, expiry uint64, err error) {
+	object = object.HideOverruled()
+	expired := 0
+	neverExpires := false
+	for _, s := range object.Siblings {
+		neverExpires = neverExpires || s.Expiry == 0
+		expiry = max(expiry, s.Expiry)
+		if s.Expired(now) {
+			expired++
+		}
+	}
+	if neverExpires {
+		expiry = 0
+	}
+	if expired == 0 || expired == len(object.Siblings) {
+		doc, err = JoinAll(object.Siblings)
+		return doc, expiry, err
+	}
+
+	docs, err := DecodeAll(object.Siblings)
+	if err != nil {
+		return doc, 0, err
+	}
+	var survivors Document
+	for i, s := range object.Siblings {
+		if !s.Expired(now) {
+			survivors = Join(survivors, docs[i])
+		}
+	}
+	doc = survivors
+	for i, s := range object.Siblings {
+		if !s.Expired(now) {
+			continue
+		}
+		old := docs[i]
+		if survivors.Exists() && !survivors.SharesHistoryWith(old, s.Expiry) {
+			old.Expire(s.Expiry)
+		}
+		doc = Join(doc, old)
+	}
+	return doc, expiry, nil
+}
+
 // unionOf combines two parts of a field that have no change in common.
 func unionOf(a, b field) field {
 	if b.empty() {

@@ -10,11 +10,12 @@ import (
 
 // The first byte of an encoded value is its kind. No encoded value is a prefix of another one.
 const (
-	kindFalse  = 0x10
-	kindTrue   = 0x11
-	kindNumber = 0x20
-	kindString = 0x30
-	kindEnd    = 0x40 // sorts after all values
+	kindOversized = 0x01 // not a value; see OversizedRange
+	kindFalse     = 0x10
+	kindTrue      = 0x11
+	kindNumber    = 0x20
+	kindString    = 0x30
+	kindEnd       = 0x40 // sorts after all values
 )
 
 // appendJSON appends the encoding of a JSON value. It returns false for a value that is not indexed.

@@ -69,41 +69,46 @@ func ExtractFields(object vclock.Object, indexes ...string) (documents []map[str
 	paths := strings.Split(strings.Join(indexes, ","), ",")
 	slices.Sort(paths)
 	paths = slices.Compact(paths)
+	if object.IsDocument() {
+		return mergeableFields(object, paths)
+	}
 	for i := range object.Siblings {
 		sibling := &object.Siblings[i]
-		switch {
-		case sibling.ContentType == vclock.TypeDocument:
-			documents = append(documents, assignedFields(sibling.Value, paths)...)
-		case !sibling.Tombstone && api.IsJSON(sibling.ContentType) && api.CheckJSON(sibling.Value) == nil:
+		if !sibling.Tombstone && api.IsJSON(sibling.ContentType) && api.CheckJSON(sibling.Value) == nil {
 			documents = append(documents, selectFields(sibling.Value, paths))
 		}
 	}
 	return documents
 }
 
-// assignedFields returns the values that are assigned to the paths in an encoded document.
-func assignedFields(encoded []byte, paths []string) (documents []map[string]json.RawMessage) {
-	release := document.Reserve(nil, encoded)
+// mergeableFields is ExtractFields for an object of a merge bucket.
+func mergeableFields(object vclock.Object, paths []string) (documents []map[string]json.RawMessage) {
+	release := document.Reserve(object.Siblings)
 	defer release()
-	d, err := document.Decode(encoded)
+	values, err := document.PossibleValues(object, splitPaths(paths))
 	if err != nil {
-		return nil
+		return nil // reads report a document that cannot be decoded
 	}
-	for _, path := range paths {
-		for _, value := range d.ConcurrentValuesAt(SplitPath(path)) {
+	for i, path := range paths {
+		for _, value := range values[i] {
 			documents = append(documents, map[string]json.RawMessage{path: value})
 		}
 	}
 	return documents
 }
 
+func splitPaths(paths []string) [][]string {
+	names := make([][]string, len(paths))
+	for i, path := range paths {
+		names[i] = splitPath(path)
+	}
+	return names
+}
+
 // selectFields returns the values at the paths in valid JSON. The value is nil for a path that does not
 // exist. If a name occurs more than once, the last occurrence wins.
 func selectFields(object []byte, paths []string) map[string]json.RawMessage {
-	names := make([][]string, len(paths))
-	for i, path := range paths {
-		names[i] = SplitPath(path)
-	}
+	names := splitPaths(paths)
 	fields := map[string]json.RawMessage{}
 	for name, value := range api.ObjectFields(object) {
 		for i, path := range paths {
@@ -130,7 +135,7 @@ func nestedValue(value []byte, names []string) json.RawMessage {
 }
 
 // EncodeIndexValues returns the encoded values of an index for the result of ExtractFields, sorted
-// and without duplicates.
+// and without duplicates. It ignores arrays and sets; see AllValues.
 func EncodeIndexValues(documents []map[string]json.RawMessage, index string) (values []string) {
 	for _, doc := range documents {
 		var value []byte
@@ -149,11 +154,16 @@ func EncodeIndexValues(documents []map[string]json.RawMessage, index string) (va
 	return slices.Compact(values)
 }
 
-// EntryValues returns the encoded values of an object for each of the indexes, as far as IndexEntry
-// uses them. It encodes each field only once, because a large one may be part of every index.
-func EntryValues(object vclock.Object, indexes []string) [][]string {
+// EntryValues returns the encoded values of a key's entries in each of the indexes, as far as IndexEntry
+// uses them. They may repeat. It encodes each field only once, because a large one may be part of
+// every index.
+func EntryValues(key string, object vclock.Object, indexes []string) [][]string {
 	values := make([][]string, len(indexes))
-	for _, doc := range ExtractFields(object, indexes...) {
+	documents := ExtractFields(object, indexes...)
+	for i, index := range indexes {
+		values[i] = memberEntryValues(documents, index, key)
+	}
+	for _, doc := range documents {
 		encoded := map[string][]byte{}
 		for path, value := range doc {
 			if field, ok := appendJSON(nil, value); ok {

@@ -149,7 +149,7 @@ func TestQueriesFindWhatAModelFinds(t *testing.T) {
 			})
 			want = want || matches
 		}
-		values := EncodeIndexValues(ExtractFields(o, q.By), q.By)
+		values := AllValues(ExtractFields(o, q.By), q.By)
 		reverse := rapid.Bool().Draw(t, "reverse")
 		entry, found := FirstMatch(ranges, values, "key", reverse)
 		if found != want {
@@ -296,7 +296,7 @@ func TestEntryValuesMatchTheFullValues(t *testing.T) {
 	for _, length := range []int{0, 3092, 3097, 3098, 3099, 5000} {
 		value := `{"a":"` + strings.Repeat("x", length) + `","b":-1.5,"c":null}`
 		o := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: []byte(value)}}}
-		for i, got := range EntryValues(o, indexes) {
+		for i, got := range EntryValues("key", o, indexes) {
 			want := EncodeIndexValues(ExtractFields(o, indexes[i]), indexes[i])
 			for j := range want {
 				want[j], _ = IndexEntry(want[j], "")

@@ -3,6 +3,7 @@ package fields
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 )
@@ -43,7 +44,7 @@ func (q *Query) Ranges() ([]Range, error) {
 	var ranges []Range
 	for _, prefix := range encodePrefixes(q.Is) {
 		if !hasBounds {
-			ranges = append(ranges, Range{prefix, prefixEnd(prefix)})
+			ranges = append(ranges, Range{max(prefix, OversizedRange.To), prefixEnd(prefix)})
 			continue
 		}
 		for _, kind := range []byte{kindNumber, kindString} {
@@ -151,19 +152,20 @@ func EntryRanges(ranges []Range) (merged []Range) {
 	return merged
 }
 
-// FirstMatch returns the entry at which a scan of ranges first finds a key with these sorted
-// values: the lowest matching entry, or the highest in a reverse scan. found is false if no value
-// is in a range.
-func FirstMatch(ranges []Range, values []string, key string, reverse bool) (entry string, found bool) {
-	for _, v := range values {
-		if !slices.ContainsFunc(ranges, func(r Range) bool { return r.From <= v && v < r.To }) {
-			continue
+// FirstMatch returns the entry at which a scan of ranges first finds a key with these values: the lowest
+// matching entry, or the highest in a reverse scan. found is false if no value is in a range.
+func FirstMatch(ranges []Range, values iter.Seq[string], key string, reverse bool) (entry string, found bool) {
+	first := ""
+	for v := range values {
+		isEarlier := !found || (v < first) != reverse
+		if isEarlier && slices.ContainsFunc(ranges, func(r Range) bool { return r.From <= v && v < r.To }) {
+			first = v
+			found = true
 		}
-		entry, _ = IndexEntry(v, key)
-		if !reverse {
-			return entry, true
-		}
-		found = true
 	}
-	return entry, found
+	if !found {
+		return "", false
+	}
+	entry, _ = IndexEntry(first, key)
+	return entry, true
 }

@@ -23,9 +23,10 @@ const (
 const (
 	// Format is the version of everything that is stored in the directory. A build rejects later
 	// formats, because it would mistake unknown data for corruption. Format 4 has added the locks and
-	// slots of transactions, format 5 the precedence of restored versions and longer index entries, and
-	// format 6 the floor of restored versions and the closed timestamp for hints.
-	Format = 6
+	// slots of transactions, format 5 the precedence of restored versions and longer index entries,
+	// format 6 the floor of restored versions and the closed timestamp for hints, and format 7 index entries
+	// for counters, arrays and sets.
+	Format = 7
 
 	// oldestFormat is the oldest one that still opens. Builds before 0.1.0 have written it.
 	oldestFormat = 3
