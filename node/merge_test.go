@@ -253,3 +253,47 @@ func TestFastClockDoesNotDropAConcurrentWrite(t *testing.T) {
 		}
 	})
 }
+
+func TestPatchOfExistingKeyCreatesNothing(t *testing.T) {
+	withLaggingReplica(t, func(t *testing.T, a *apiTest) {
+		visit := func(key string) string {
+			return a.call("n3", "PATCH", "kv/b/"+key+"?ttl=30m&return=value", `{}`, "If-Match", "*").value()
+		}
+		const refused = "412 precondition_failed not_applied"
+		assert.Equal(t, refused, visit("forged"))
+
+		a.ok("n1", "PUT", "kv/b/expired?ttl=5s", `{"user":"bob"}`)
+		a.ok("n1", "PUT", "kv/b/ann?ttl=5s", `{"user":"ann"}`)
+		assert.Equal(t, `{"user":"ann"}`, visit("ann"), "right after the login")
+		time.Sleep(6 * time.Second)
+		assert.Equal(t, refused, visit("expired"))
+		assert.Equal(t, `{"user":"ann"}`, visit("ann"), "after an extension")
+		a.ok("n1", "DELETE", "kv/b/ann", "")
+		assert.Equal(t, refused, visit("ann"), "right after the logout")
+
+		for delay := range 15 {
+			a.ok("n1", "PUT", "kv/b/racing?w=all", `{"user":"eve"}`)
+			var visitor sync.WaitGroup
+			visitor.Go(func() { visit("racing") })
+			time.Sleep(time.Duration(delay) * time.Millisecond)
+			a.ok("n1", "DELETE", "kv/b/racing", "")
+			visitor.Wait()
+			assert.Equal(t, refused, visit("racing"), "after a logout %d ms into a visit", delay)
+			assert.Empty(t, a.ok("n2", "GET", "kv/b", "").Keys)
+		}
+		for _, method := range []string{"PUT", "DELETE"} {
+			assert.Equal(t, 400, a.call("n1", method, "kv/b/ann?context=exists", `{}`).Status, method)
+		}
+	})
+}
+
+// A 412 would log the user out, although the owners have the session.
+func TestFallbacksDoNotDenyThatAKeyExists(t *testing.T) {
+	withAPI(t, []string{"cluster 5"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", `{"resolve":"merge","sloppy":true}`)
+		key, crashOwners := a.keyNotOwnedBy("b", "n1")
+		a.ok("n1", "PUT", "kv/b/"+key+"?w=all", `{"user":"ann"}`)
+		a.do(crashOwners, "wait 30s")
+		assert.Equal(t, "503 quorum_unavailable not_applied", a.call("n1", "PATCH", "kv/b/"+key, `{}`, "If-Match", "*").summary())
+	})
+}

@@ -313,3 +313,15 @@ func TestDeletedTableIsForgotten(t *testing.T) {
 		})
 	}
 }
+
+func TestTimesInAListNeitherExpireNorDelayItems(t *testing.T) {
+	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
+		now := time.Now().Unix()
+		a.onTableOK("n1", "CreateTable", createTable)
+		a.onTableOK("n1", "UpdateTimeToLive", `"TimeToLiveSpecification":{"Enabled":true,"AttributeName":"expires"}`)
+		a.onTableOK("n1", "PutItem", fmt.Sprintf(`"Item":{"pk":{"S":"list"},"expires":{"L":[{"N":"%d"}]}}`, now-5))
+		a.onTableOK("n1", "PutItem", fmt.Sprintf(`"Item":{"pk":{"S":"number"},"expires":{"N":"%d"}}`, now))
+		a.do("wait 20s")
+		a.wantFields(a.onTableOK("n1", "Scan", `"ProjectionExpression":"pk"`), `{"Items":[{"pk":{"S":"list"}}]}`)
+	})
+}

@@ -14,10 +14,10 @@ import (
 
 // The range of protocol versions that this build speaks. A release that changes a message raises
 // ProtocolMax, and keeps speaking the previous version so that clusters can be upgraded node by
-// node. Versions 1 to 4 were never released, and their garbage collection would skip fallback replicas.
+// node. Versions 1 to 5 were never released.
 const (
-	ProtocolMin = 5
-	ProtocolMax = 5
+	ProtocolMin = 6
+	ProtocolMax = 6
 )
 
 // next is "1" in a test build that poses as the following release, to test rolling upgrades:

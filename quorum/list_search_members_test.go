@@ -69,7 +69,7 @@ func TestSearchRefusesTooManyOversizedKeys(t *testing.T) {
 		defer c.close()
 		putOrders(t, c, slices.Repeat([]string{withNumbers(0, fields.MaxMembers+1)}, replica.MaxOversizedKeys+1)...)
 		_, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"5"}, Limit: 1})
-		assert.ErrorContains(t, errorOf(t, err, api.CodeConflict), `such as "0100"`)
+		assert.ErrorContains(t, errorOf(t, err, api.CodeConflict), "more than 100 keys")
 		assert.Empty(t, searchAllPages(t, c, ListOptions{IgnoreMembers: true, Limit: 1}), "a search as DynamoDB's API makes it")
 	})
 }
