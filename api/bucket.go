@@ -10,12 +10,12 @@ import (
 
 // Bucket holds the settings of a bucket.
 type Bucket struct {
-	N       int    `json:"n"`            // replication factor, per region
-	R       Level  `json:"r,omitempty"`  // read level; omitted in a request, it is the default
-	W       Level  `json:"w,omitempty"`  // write level
-	DW      Level  `json:"dw,omitempty"` // durable write level; omitted in a request, it is the default, at most W
-	Sloppy  bool   `json:"sloppy"`       // allow fallback replicas (sloppy quorum)
-	Resolve string `json:"resolve"`      // conflict resolution: siblings, lww or merge
+	N       int    `json:"n"`                 // replication factor, per region
+	R       Level  `json:"r,omitempty"`       // read level; omitted in a request, it is the default
+	W       Level  `json:"w,omitempty"`       // write level
+	DW      Level  `json:"dw,omitempty"`      // durable write level; omitted in a request, it is the default, at most W
+	Sloppy  bool   `json:"sloppy"`            // allow fallback replicas (sloppy quorum)
+	Resolve string `json:"resolve,omitempty"` // conflict resolution: siblings, lww or merge; "" in a linearizable bucket
 	// Consistency is "linearizable", or "" or "quorum" for tunable consistency with R and W. It
 	// cannot change once the bucket has keys.
 	Consistency string `json:"consistency,omitempty"`

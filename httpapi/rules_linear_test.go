@@ -57,6 +57,10 @@ func testLinearizable(c *client) {
 		c.refused(put("/v1/buckets/"+fresh("bad-"), `{"consistency":"linearizable",`+with+`}`), "majority")
 	}
 	c.refused(put(settings, `{"consistency":"strong"}`), "linearizable")
+	reported := string(c.want(200, get(settings)).Body)
+	assert.NotContains(c.t, reported, "resolve")
+	c.want(200, put(settings, reported))
+	c.want(200, put(settings, `{"consistency":"linearizable","resolve":"siblings"}`)) // as in older backups
 
 	last := c.revision(c.want(200, put(path+"k", `{"left":3}`)), 0)
 	assert.Equal(c.t, last, c.revision(c.want(200, get(path+"k")), last-1), "revision of a read after the write")

@@ -37,8 +37,27 @@ func TestExportOverHTTP(t *testing.T) {
 		assert.Equal(t, exported, a.ok("n1", http.MethodGet, "export/b?salvage=true", "").Body)
 		assert.Equal(t, exported, a.ok("n1", http.MethodGet, "export/b?r=one", "").Body)
 
-		assert.Equal(t, "503 quorum_unavailable unknown", a.call("n1", http.MethodPost, "import/b", exported).summary())
+		assert.Equal(t, "503 quorum_unavailable not_applied", a.call("n1", http.MethodPost, "import/b", exported).summary())
 		a.ok("n1", http.MethodPost, "import/b?w=1&dw=0", exported)
+	})
+}
+
+func TestImportOfOtherFormats(t *testing.T) {
+	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", mergeSettings)
+		for body, advice := range map[string]string{
+			"key,name\n1,Ann\n":                    "mlr --icsv",
+			"{\n  \"key\": \"k\"\n}\n":             "jq -c . FILE",
+			"[\n  {\n    \"key\": \"k\"\n  }\n]\n": "jq -c '.[]' FILE",
+		} {
+			for _, path := range []string{"import/b", "import/b?key_field=key"} {
+				response := a.call("n1", http.MethodPost, path, body)
+				assert.Equal(t, "400 invalid_argument not_applied", response.summary(), body)
+				assert.Contains(t, response.Detail, advice)
+			}
+		}
+		refusedByBucket := a.call("n1", http.MethodPost, "import/b", `{"key":"k","value":1}`)
+		assert.Equal(t, "400 invalid_argument not_applied", refusedByBucket.summary())
 	})
 }
 

@@ -145,6 +145,10 @@ func (k *modelKey) handOff() {
 }
 
 func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
+	patch, _ := parseObject(w.value.data)
+	if w.method == http.MethodPatch && hasUnknownOperator(patch) {
+		return http.StatusBadRequest
+	}
 	if !k.conditionHolds(w.context) {
 		return http.StatusPreconditionFailed
 	}
@@ -165,10 +169,6 @@ func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
 			if w.ttl == "" {
 				value.expires = k.versions[0].expires
 			}
-		}
-		patch, _ := parseObject(w.value.data)
-		if hasUnknownOperator(patch) {
-			return http.StatusBadRequest
 		}
 		patched, ok := new(modelField).assign(present, at).patch(patch, at)
 		if !ok {

@@ -107,3 +107,30 @@ func TestExistsIsRefusedWhereItCannotHold(t *testing.T) {
 		assert.Equal(t, http.StatusBadRequest, a.call("n1", http.MethodGet, "kv/b/k?context=exists", "").Status)
 	})
 }
+
+func TestMalformedPatchIsInvalidOnEveryRoute(t *testing.T) {
+	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
+		const invalid = "400 invalid_argument not_applied"
+		malformed := []string{`{"n":{"$add":9.99}}`, `{"n":{"$add":"1"}}`, `{"n":{"$add":9223372036854775808}}`, `{"n":{"$push":"a"}}`}
+		for bucket, settings := range map[string]string{"documents": mergeSettings, "registers": linearizableSettings} {
+			a.createBucket(bucket, settings)
+			keys := "kv/" + bucket + "/"
+			a.ok("n1", http.MethodPut, keys+"k", `{"n":1,"text":"a"}`)
+			for _, patch := range malformed {
+				for _, target := range []string{"k", "missing", "missing?context=exists"} {
+					assert.Equal(t, invalid, a.call("n1", http.MethodPatch, keys+target, patch).summary(), "%s %s", keys+target, patch)
+				}
+				batch := `[{"patch":"missing","context":"exists","value":` + patch + `}]`
+				assert.Contains(t, a.ok("n1", http.MethodPost, "kv/"+bucket, batch).Body, `"status":400`)
+			}
+			for _, patch := range []string{`{"text":{"$add":1}}`, `{"n":{"$add":9223372036854775807}}`} {
+				assert.Equal(t, "409 conflict not_applied", a.call("n1", http.MethodPatch, keys+"k", patch).summary(), patch)
+			}
+		}
+		for _, patch := range malformed {
+			response := a.call("n1", http.MethodPost, "txn", `[{"bucket":"registers","patch":"missing","context":"exists","value":`+patch+`}]`)
+			assert.Equal(t, invalid, response.summary(), patch)
+			assert.Contains(t, response.Detail, `"n"`)
+		}
+	})
+}

@@ -67,7 +67,7 @@ func TestRegister(t *testing.T) {
 		if second.Context.Time <= first.Context.Time {
 			t.Errorf("second revision: got %d, want more than %d", second.Context.Time, first.Context.Time)
 		}
-		put(patch(`{"a":{"$add":"x"}}`), WriteOptions{}, api.CodeConflict)
+		put(patch(`{"a":{"$add":"x"}}`), WriteOptions{}, api.CodeInvalidArgument)
 		once := WriteOptions{ID: named(t, "web3/019b0000-0000-7000-8000-000000000001")}
 		third := put(patch(`{"a":{"$add":1}}`), once, "")
 		again := put(patch(`{"a":{"$add":1}}`), once, "")

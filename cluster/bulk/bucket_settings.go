@@ -51,6 +51,9 @@ func describeTableKey(settings api.Bucket) string {
 // returns "". immutable reports whether any of those settings is fixed once a bucket has held a
 // key.
 func describeSettingsDiff(current, saved api.Bucket) (differences string, immutable bool) {
+	if isLinearizable(current) || isLinearizable(saved) {
+		saved.Resolve = current.Resolve // it does not apply, although older backups have it
+	}
 	settings := []struct {
 		name      string
 		current   any

@@ -65,6 +65,8 @@ type ImportProgress struct {
 	api.ImportResult
 	Offset  int64 // bytes that were read, after decompression
 	Retries int64 // lines that were sent again, once per attempt
+
+	MayHaveWritten bool // a write of this run has succeeded, or has an unknown outcome
 }
 
 // Import stores lines of JSON as keys. It works in rounds: it reads and sends lines for a while,
@@ -84,7 +86,8 @@ type Import struct {
 	expired     atomic.Int64 // lines whose values have all expired
 	retries     atomic.Int64 // lines that were sent again, once per attempt
 
-	sample atomic.Pointer[SampleKey] // the first key that this run stored
+	sample         atomic.Pointer[SampleKey] // the first key that this run stored
+	mayHaveWritten atomic.Bool               // see ImportProgress
 
 	mu         sync.Mutex // guards changes of checkpoint, and reads by other goroutines than that of Run
 	checkpoint Checkpoint
@@ -138,8 +141,9 @@ func (im *Import) Progress() ImportProgress {
 			Failed:   im.checkpoint.Failed,
 			Failures: slices.Clone(im.checkpoint.Failures),
 		},
-		Offset:  im.readOffset.Load(),
-		Retries: im.retries.Load(),
+		Offset:         im.readOffset.Load(),
+		Retries:        im.retries.Load(),
+		MayHaveWritten: im.mayHaveWritten.Load(),
 	}
 }
 

@@ -2,6 +2,7 @@ package bulk
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -134,6 +135,9 @@ func (im *Import) tryStoreBatch(ctx context.Context, c *client.Client, records [
 	}
 
 	results, requestErr := im.sendRecords(ctx, c, records)
+	if mayBeApplied(results, requestErr) {
+		im.mayHaveWritten.Store(true)
+	}
 
 	// If a whole batch is rejected, one of its lines may be the cause. An empty batch tells whether
 	// the problem lies elsewhere, such as in the name of the bucket.
@@ -214,6 +218,15 @@ func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []r
 		}
 	}
 	return c.With(options).Batch(ctx, bucket, writes)
+}
+
+// mayBeApplied reports whether any write of a request may have taken effect.
+func mayBeApplied(results []api.Result, requestErr error) bool {
+	if requestErr != nil {
+		rejection, ok := errors.AsType[*client.Error](requestErr)
+		return !ok || rejection.Outcome != api.NotApplied
+	}
+	return slices.ContainsFunc(results, func(result api.Result) bool { return result.Outcome != api.NotApplied })
 }
 
 // allForbidden reports whether a batch has results, and the user lacks the permission for all of

@@ -52,5 +52,6 @@ func TestFailedImportStartsNoMoreBatches(t *testing.T) {
 		began := time.Now()
 		require.ErrorAs(t, job.Run(t.Context()), new(RetryTimeoutError))
 		assert.LessOrEqual(t, cluster.lastStart.Sub(began), writeTimeout+options.RetryFor, "start of the last attempt")
+		assert.True(t, job.Progress().MayHaveWritten)
 	})
 }

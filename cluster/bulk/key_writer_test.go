@@ -58,3 +58,10 @@ func TestRestoreReportsOtherConflictsOfSettings(t *testing.T) {
 	_, err = restore.prepareBucket(t.Context(), &api.Buckets{}, "b", api.Bucket{Resolve: "merge"})
 	assert.ErrorContains(t, err, "there is no room for more")
 }
+
+func TestResolveOfLinearizableBucketIsNoDifference(t *testing.T) {
+	current := api.Bucket{Consistency: api.Linearizable}
+	saved := api.Bucket{Consistency: api.Linearizable, Resolve: "siblings"}
+	differences, _ := describeSettingsDiff(current, saved)
+	assert.Empty(t, differences)
+}

@@ -133,15 +133,20 @@ func longFieldError(name string, raw []byte) error {
 	return fmt.Errorf("field %q has %d bytes: a key may have at most %d, and metadata less", name, len(raw), api.MaxKey)
 }
 
-// unmarshalJSON is json.Unmarshal with an error message that identifies syntax errors as such.
-func unmarshalJSON(b []byte, document any) error {
-	err := json.Unmarshal(b, document)
-	var malformed *json.SyntaxError
-	if errors.As(err, &malformed) {
-		return fmt.Errorf("decode JSON: %w", err)
-	}
-	if err != nil && !bytes.HasPrefix(bytes.TrimSpace(b), []byte("{")) {
-		return errors.New("not a JSON object: put one object on each line; jq -c '.[]' converts an array")
+// unmarshalJSON is json.Unmarshal for a line, with errors that say how to convert other formats.
+func unmarshalJSON(line []byte, document any) error {
+	const format = "import needs NDJSON, with one object on each line"
+	err := json.Unmarshal(line, document)
+	line = bytes.TrimSpace(line)
+	switch {
+	case err == nil:
+		return nil
+	case bytes.HasPrefix(line, []byte("[")):
+		return fmt.Errorf("not a JSON object: %s; convert an array with jq -c '.[]' FILE", format)
+	case !bytes.HasPrefix(line, []byte("{")):
+		return fmt.Errorf("not a JSON object: %s; convert indented JSON with jq -c . FILE, and CSV with mlr --icsv --ojsonl cat FILE", format)
+	case errors.As(err, new(*json.SyntaxError)):
+		return fmt.Errorf("decode JSON: %w: %s; convert indented JSON with jq -c . FILE", err, format)
 	}
 	return err
 }

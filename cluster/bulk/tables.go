@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -88,7 +89,11 @@ func (im *Import) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
 		if len(line) > maxItemLine {
 			return "", fmt.Errorf("the line has %d bytes, which is too large for an item", len(line))
 		}
-		return table.StorageKeyOfValue(line)
+		key, err := table.StorageKeyOfValue(line)
+		if err != nil {
+			return "", cmp.Or(unmarshalJSON(line, &struct{}{}), err) // a wrong format is the better explanation
+		}
+		return key, nil
 	}, nil
 }
 

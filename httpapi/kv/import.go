@@ -65,13 +65,10 @@ func (h *Handlers) Import(c *call.Call, query ImportQuery) error {
 	if err != nil {
 		return err
 	}
-	if result.Failed > 0 {
-		return failedLinesProblem(c, result)
-	}
 	return c.Response.SendJSON(http.StatusOK, result)
 }
 
-// importBody runs the import. It returns an error if that stops before the end of the body.
+// importBody runs the import. It returns an error if a line fails, or if it stops before the end of the body.
 func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResult, error) {
 	ctx, engine, cancel := h.beginTransfer(c, h.importMemory)
 	defer cancel()
@@ -98,15 +95,22 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 	err = job.Run(ctx)
 	progress := job.Progress()
 	result := &progress.ImportResult
-	if err == nil {
+
+	var failure *api.Problem
+	switch {
+	case err != nil:
+		failure = transferProblem(ctx, c, cmp.Or(body.Err(), err))
+	case result.Failed > 0:
+		failure = failedLinesProblem(c, result)
+	default:
 		return result, nil
 	}
-
-	failure := transferProblem(ctx, c, cmp.Or(body.Err(), err))
 	failure.Import = result
 	failure.Outcome = api.NotApplied
-	if progress.Offset > 0 {
-		failure.Outcome = api.Unknown
+	if progress.MayHaveWritten {
+		failure.Outcome = api.Unknown // an import is not atomic
+	}
+	if err != nil && progress.Offset > 0 {
 		failure.Detail += fmt.Sprintf("; the import has stopped with %s imported: send the body again, or its lines from line %d on", humanize.Plural(result.Imported, "line"), result.Lines+1)
 	}
 	return nil, failure
@@ -116,10 +120,8 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 func failedLinesProblem(c *call.Call, result *api.ImportResult) *api.Problem {
 	first := result.Failures[0]
 	failure := &api.Problem{
-		Code:    api.CodeInvalidArgument,
-		Detail:  fmt.Sprintf("line %d: %s; %s failed, and %s imported", first.Line, first.Error, humanize.Plural(result.Failed, "line"), humanize.Count(result.Imported)),
-		Outcome: api.Unknown, // an import is not atomic
-		Import:  result,
+		Code:   api.CodeInvalidArgument,
+		Detail: fmt.Sprintf("line %d: %s; %s failed, and %s imported", first.Line, first.Error, humanize.Plural(result.Failed, "line"), humanize.Count(result.Imported)),
 	}
 	if result.Lines == 1 && c.Request.Header.Get("Content-Type") == "application/x-www-form-urlencoded" {
 		failure.Detail += "; note that curl -d removes the line breaks from a file: use -X POST -T FILE"

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"errors"
 	"net/http"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -65,10 +67,18 @@ func (h *Handlers) Patch(c *call.Call, query KeyQuery) error {
 	return h.writeAndRespond(c, &query, value, options)
 }
 
-// checkPatch rejects a patch that is not valid JSON.
+// checkPatch rejects a patch that is malformed, so that the status does not depend on the key or on a
+// condition.
 func checkPatch(patch []byte) error {
 	if err := call.CheckJSON(patch); err != nil {
 		return problem.Invalid(`a patch must be a JSON object, such as {"a":1}, but %v`, err)
+	}
+	err := document.CheckPatch(patch)
+	if errors.Is(err, document.ErrTooManyFields) {
+		return request.Reject(api.CodeTooLarge, "%v", err)
+	}
+	if err != nil {
+		return problem.Invalid("%v", err)
 	}
 	return nil
 }

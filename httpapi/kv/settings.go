@@ -36,10 +36,10 @@ func formatSettings(settings request.Bucket) api.Bucket {
 	if settings.NoBackup {
 		formatted.Backup = new(false)
 	}
-	if settings.Linearizable {
-		formatted.Consistency = api.Linearizable
-	}
 	switch {
+	case settings.Linearizable:
+		formatted.Consistency = api.Linearizable
+		formatted.Resolve = "" // it has no conflicts
 	case settings.LWW:
 		formatted.Resolve = "lww"
 	case settings.Merge:

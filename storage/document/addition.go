@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 	"strconv"
 )
 
@@ -17,6 +18,16 @@ const (
 
 // operatorLike matches a misspelled operator, and the empty name that a shell makes of "$add".
 var operatorLike = regexp.MustCompile(`^( *\$[A-Za-z]+ *)?$`)
+
+// arrayOperators maps the array operators of other databases to the value that has their effect on a
+// member of a set.
+var arrayOperators = map[string]string{
+	"$push":     "true",
+	"$addToSet": "true",
+	"$append":   "true",
+	"$pull":     "null",
+	"$remove":   "null",
+}
 
 var errBoundsInMerge = errors.New("$min and $max need a bucket with consistency=linearizable, because concurrent additions in a merge bucket could exceed them together")
 
@@ -39,7 +50,46 @@ func parsePatch(text []byte) (jsonValue, error) {
 	if patch.children["$inc"].children != nil { // MongoDB's form
 		return patch, fmt.Errorf(`%w "$inc": to increment a field, write {"visits":{"$add":1}}`, ErrUnknownOperator)
 	}
+	for operator := range arrayOperators { // MongoDB's form
+		for name, operand := range patch.children[operator].children {
+			return patch, arrayOperatorError(operator, []string{name}, operand)
+		}
+	}
+	if err := patch.checkArrayOperators(nil); err != nil {
+		return patch, err
+	}
 	return patch, patch.checkAdditions()
+}
+
+// checkArrayOperators rejects a nested object whose only field is an array operator. As data, it would
+// replace the array that the client meant to change. path leads from the top of the patch to p.
+func (p *jsonValue) checkArrayOperators(path []string) error {
+	for name, child := range p.children {
+		if len(path) > 0 && len(p.children) == 1 && arrayOperators[name] != "" {
+			return arrayOperatorError(name, path, child)
+		}
+		if child.children == nil {
+			continue
+		}
+		if err := child.checkArrayOperators(append(path, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// arrayOperatorError shows the patch that has the effect of an array operator on the set at path.
+func arrayOperatorError(operator string, path []string, operand jsonValue) error {
+	const maxShown = 100 // bytes
+	member := `"MEMBER"`
+	if operand.text[0] == '"' && len(operand.text) <= maxShown {
+		member = string(operand.text)
+	}
+	example := fmt.Sprintf("{%s:%s}", member, arrayOperators[operator])
+	for _, name := range slices.Backward(path) {
+		example = fmt.Sprintf("{%s:%s}", quoteName(name), example)
+	}
+	return fmt.Errorf("%w %q: to change an array, write it whole; to change single members, keep them in an object and send %s, which would replace an existing array; to store the operator as data, use PUT", ErrUnknownOperator, operator, example)
 }
 
 // checkAdditions validates the additions in a patch, and rejects mistyped ones. If those were taken for
@@ -99,16 +149,15 @@ func (p *jsonValue) parseAddition() (a addition, err error) {
 	if err := p.checkOperators(); err != nil {
 		return a, err
 	}
-	operand := p.children[addOperator].text
-	a.delta, err = strconv.ParseInt(string(operand), 10, 64)
-	if err != nil {
-		return a, fmt.Errorf("%w %.40s: use an integer from -2⁶³ to 2⁶³-1", ErrNotNumber, operand)
-	}
-	a.min, err = p.parseBound(minOperator, math.MinInt64)
+	a.delta, err = p.parseOperand(addOperator, 0)
 	if err != nil {
 		return a, err
 	}
-	a.max, err = p.parseBound(maxOperator, math.MaxInt64)
+	a.min, err = p.parseOperand(minOperator, math.MinInt64)
+	if err != nil {
+		return a, err
+	}
+	a.max, err = p.parseOperand(maxOperator, math.MaxInt64)
 	if err != nil {
 		return a, err
 	}
@@ -134,14 +183,14 @@ func (p *jsonValue) checkOperators() error {
 	return nil
 }
 
-func (p *jsonValue) parseBound(name string, ifMissing int64) (int64, error) {
-	bound, found := p.children[name]
+func (p *jsonValue) parseOperand(name string, ifMissing int64) (int64, error) {
+	operand, found := p.children[name]
 	if !found {
 		return ifMissing, nil
 	}
-	n, err := strconv.ParseInt(string(bound.text), 10, 64)
+	n, err := strconv.ParseInt(string(operand.text), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%s is %.40s: use an integer from -2⁶³ to 2⁶³-1", name, bound.text)
+		return 0, fmt.Errorf("%s is %.40s: use an integer from -2⁶³ to 2⁶³-1", name, operand.text)
 	}
 	return n, nil
 }

@@ -24,13 +24,13 @@ var (
 	// ErrInvalid means that a value or a patch is not a valid JSON object.
 	ErrInvalid = errors.New("not a document")
 
-	// ErrUnknownOperator means that an object in a patch looks like a mistyped addition.
+	// ErrUnknownOperator means that an object in a patch looks like a mistyped addition, or an array operator.
 	ErrUnknownOperator = errors.New("unknown operator")
 
 	// ErrTooManyFields means that the document would have more than MaxFields fields.
 	ErrTooManyFields = fmt.Errorf("the object would have more than %d fields, including those of nested objects", MaxFields)
 
-	// ErrNotNumber means that an operand or the result of an addition is not a 64-bit integer.
+	// ErrNotNumber means that the current value or the result of an addition is not a 64-bit integer.
 	ErrNotNumber = errors.New("cannot add")
 
 	// ErrOutOfBounds means that the result of an addition would violate its "$min" or "$max".

@@ -152,6 +152,24 @@ func TestMistypedOperatorIsRejected(t *testing.T) {
 	}
 }
 
+func TestArrayOperatorIsRejected(t *testing.T) {
+	for patch, advice := range map[string]string{
+		`{"tags":{"$push":"db"}}`:                `{"tags":{"db":true}}`,
+		`{"tags":{"$append":3}}`:                 `{"tags":{"MEMBER":true}}`,
+		`{"tags":{"$addToSet":{"$each":["a"]}}}`: `{"tags":{"MEMBER":true}}`,
+		`{"tags":{"$remove":null}}`:              `{"tags":{"MEMBER":null}}`,
+		`{"a":{"b":{"$pull":"db"},"c":{}}}`:      `{"a":{"b":{"db":null}}}`,
+		`{"$push":{"tags":"db"},"n":1}`:          `{"tags":{"db":true}}`,
+	} {
+		err := CheckPatch([]byte(patch))
+		assert.ErrorIs(t, err, ErrUnknownOperator, patch)
+		assert.ErrorContains(t, err, "send "+advice, patch)
+	}
+	for _, data := range []string{`{"$push":"db"}`, `{"a":{"$push":"db","b":1}}`, `{"a":[{"$push":"db"}]}`} {
+		assert.NoError(t, CheckPatch([]byte(data)), data)
+	}
+}
+
 func TestConcurrentChanges(t *testing.T) {
 	clock := new(uint64)
 	a, b := writer{1, clock}, writer{2, clock}
@@ -221,8 +239,8 @@ func TestRefusals(t *testing.T) {
 	}
 	for patch, want := range map[string]error{
 		`{"n":{"$add":1}}`: ErrNotNumber, `{"s":{"$add":1}}`: ErrNotNumber,
-		`{"o":{"$add":1}}`: ErrNotNumber, `{"n":{"$add":0.5}}`: ErrNotNumber,
-		`[1]`: ErrInvalid, ``: ErrInvalid, `{"a"`: ErrInvalid, deep: ErrInvalid,
+		`{"o":{"$add":1}}`: ErrNotNumber,
+		`[1]`:              ErrInvalid, ``: ErrInvalid, `{"a"`: ErrInvalid, deep: ErrInvalid,
 		`{"$add":1}`: ErrInvalid,
 	} {
 		if err := d.Patch(w.next(d), []byte(patch)); !errors.Is(err, want) {

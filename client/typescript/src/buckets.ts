@@ -17,7 +17,8 @@ export interface BucketSettings {
   w: Level;
   dw: Level;
   sloppy: boolean;
-  resolve: "siblings" | "lww" | "merge";
+  /** Missing in a linearizable bucket. */
+  resolve?: "siblings" | "lww" | "merge";
   /** A duration such as "24h". "0s" means no expiry. */
   ttl: string;
   consistency?: "linearizable";

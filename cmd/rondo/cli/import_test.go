@@ -137,6 +137,12 @@ func TestImportOfForeignFiles(t *testing.T) {
 	}
 }
 
+func TestImportOfCSVNamesTheFormat(t *testing.T) {
+	_, stderr, code := rondo(t, newFake(t), "id,name\n1,Ann\n", "import", "b", "--key-field", "id")
+	assert.Equal(t, shell.ExitFailure, code)
+	assert.Contains(t, stderr, "import needs NDJSON")
+}
+
 func TestCheckpointBelongsToItsInput(t *testing.T) {
 	f := newFake(t)
 	file, other := writeLines(t, 100), writeLines(t, 101)

@@ -33,7 +33,7 @@ func testBucketSettings(c *console) {
 	c.fill("Name", "locks")
 	c.press("Create")
 	c.shows("Created bucket locks.")
-	c.wantSettings("locks", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","consistency":"linearizable","ttl":"0s","group":"/"}`)
+	c.wantSettings("locks", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"consistency":"linearizable","ttl":"0s","group":"/"}`)
 
 	c.visit("#/data/cache?settings")
 	c.shows("This bucket has keys")

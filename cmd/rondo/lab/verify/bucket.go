@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,7 @@ func (v *Verifier) openBuckets(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the settings of bucket %s: %w", v.main.name, err)
 	}
-	if v.main.settings.Resolve != "siblings" {
+	if cmp.Or(v.main.settings.Resolve, "siblings") != "siblings" {
 		return fmt.Errorf("bucket %s resolves conflicts automatically (%s): name one that keeps siblings", v.main.name, v.main.settings.Resolve)
 	}
 	if l := newQuorumSizes(v.config.Options, v.main.settings, 0); l.writes < 1 || l.reads < 1 {
@@ -80,7 +81,7 @@ func (v *Verifier) configureBucket(ctx context.Context, b *bucket) error {
 			return err
 		}
 		isLinearizable := current.Consistency == linearizable
-		if current.Resolve != b.resolve || current.Group != b.group || isLinearizable != b.isLinearizable {
+		if cmp.Or(current.Resolve, "siblings") != b.resolve || current.Group != b.group || isLinearizable != b.isLinearizable {
 			want := v.main.settings
 			want.Resolve = b.resolve
 			want.Group = b.group
