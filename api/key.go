@@ -9,8 +9,8 @@ import (
 // context, which would make the next write unconditional.
 const NoContext = "none"
 
-// Exists takes the place of a context in a write to a linearizable bucket, or in a check. It requires
-// that the key has a value, whatever its revision. No response has it.
+// Exists takes the place of a context in a write to a linearizable bucket, in a check, or in a patch
+// in a merge bucket. It requires that the key has a value, whatever its revision. No response has it.
 const Exists = "exists"
 
 // Object is the response to a request for one key. GET returns Values; PUT and DELETE return
@@ -91,6 +91,16 @@ type Page[T any] struct {
 	// ExpiringSectors then lists the sectors in which another clock could have given another result.
 	ExpiringSectors []uint16 `json:"expiring_sectors,omitempty"`
 	// Receipt is set only on pages of a key group.
+	Receipt *Receipt `json:"receipt,omitempty"`
+}
+
+// Count is the response to a listing with count=true.
+type Count struct {
+	ResponseMeta
+	Count int64 `json:"count"`
+	// Cursor is set if there may be more keys. Repeat the request with it, and add the counts.
+	Cursor string `json:"cursor,omitempty"`
+	// Receipt is set if a Page of the same listing has one.
 	Receipt *Receipt `json:"receipt,omitempty"`
 }
 

@@ -125,6 +125,7 @@ type Client struct {
 	options       Options
 	session       *session // nil outside a session
 	senders       *senderPool
+	mergeBuckets  *sync.Map // a set of names; see patchExisting
 	streaks       *streaks
 	limiters      *limiters
 	call          *call      // nil if each request is a call of its own; see beginCall
@@ -157,6 +158,7 @@ func New(config Config) (*Client, error) {
 		rotation:      newNodeRotation(len(config.Nodes), mathrand.IntN(len(config.Nodes))),
 		clocks:        make([]nodeClock, len(config.Nodes)),
 		senders:       &senderPool{client: rand.Text()},
+		mergeBuckets:  &sync.Map{},
 		streaks:       &streaks{},
 		limiters:      newLimiters(config.MaxInFlight),
 		cleanups:      &sync.Map{},

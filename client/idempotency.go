@@ -127,6 +127,29 @@ func (c *Client) doIdempotent(ctx context.Context, r Request, out api.Response) 
 	return c.retryIdempotentWrite(ctx, deadline, write, r, out)
 }
 
+// patchExisting sends a patch with the condition Exists. That needs an idempotency key to be retried in a
+// linearizable bucket, but a merge bucket refuses one. The client learns the type from the responses.
+func (c *Client) patchExisting(ctx context.Context, r Request, out *api.Object) error {
+	bucket, _, _ := strings.Cut(strings.TrimPrefix(r.Path, keysPath), "/")
+	if _, isMerge := c.mergeBuckets.Load(bucket); !isMerge {
+		err := c.doIdempotent(ctx, r, out)
+		e, ok := errors.AsType[*Error](err)
+		if !ok || e.Code != api.CodeInvalidArgument || e.Outcome != api.NotApplied {
+			return err
+		}
+		r.Header.Del(idempotencyKeyHeader)
+	}
+	if err := c.Do(ctx, r, out); err != nil {
+		return err
+	}
+	if isRevision(out.Context) {
+		c.mergeBuckets.Delete(bucket) // it was dropped and created again
+	} else {
+		c.mergeBuckets.Store(bucket, true)
+	}
+	return nil
+}
+
 // retryIdempotentWrite sends a write until it gets a definite response, at most maxTries times, and
 // until the deadline. Like any other request, it fails immediately if no node is reachable.
 func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, write *idempotentWrite, r Request, out api.Response) error {

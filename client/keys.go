@@ -24,7 +24,8 @@ const keysPath = "/v1/kv/"
 const NoContext = api.NoContext
 
 // Exists is the condition that a key in a linearizable bucket has a value, whatever its revision. Use
-// it as Options.IfMatch, or as the context of an operation in a batch or a transaction.
+// it as Options.IfMatch, or as the context of an operation in a batch or a transaction. In a merge
+// bucket, only patches accept it.
 const Exists = api.Exists
 
 // NoExpiry is the TTL of a value that never expires, whatever its bucket's setting.
@@ -61,14 +62,17 @@ type Options struct {
 	IfAbsent bool
 	IfMatch  string
 	// Once adds an idempotency key to each write in a linearizable bucket, so that the client can
-	// retry it and it is applied at most once. Conditional writes always have one.
+	// retry it and it is applied at most once. Conditional writes there always have one.
 	Once bool
 }
 
-// condition returns the context that the options require of a linearizable key, or "".
+// condition returns the context on which the options base a write, or "".
 func (o *Options) condition() string {
 	if o.IfAbsent {
 		return NoContext
+	}
+	if o.IfMatch == Exists {
+		return o.Context
 	}
 	return cmp.Or(o.IfMatch, o.Context)
 }
@@ -130,25 +134,32 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 	if r.Method == http.MethodPatch {
 		causalContext = cmp.Or(o.Context, c.session.contextForPatch(r.Path))
 	}
+	patchesExisting := r.Method == http.MethodPatch && o.IfMatch == Exists
 	if o.IfAbsent && isWrite {
 		r.Header["If-None-Match"] = []string{"*"}
 		causalContext = o.Context
 	}
 	if o.IfMatch != "" && isWrite {
 		r.Header["If-Match"] = []string{`"` + o.IfMatch + `"`}
-		causalContext = o.Context
+		if !patchesExisting {
+			causalContext = o.Context
+		}
 	}
 	if causalContext != "" {
 		r.Header["Rondo-Context"] = []string{causalContext}
 	}
 
-	send := c.Do
 	isConditional := o.IfAbsent || o.IfMatch != "" || isRevision(causalContext)
-	if isWrite && (o.Once || isConditional) {
-		send = c.doIdempotent
-	}
 	object := &api.Object{}
-	err := send(ctx, r, object)
+	var err error
+	switch {
+	case patchesExisting && !o.Once:
+		err = c.beginCall(ctx).patchExisting(ctx, r, object)
+	case isWrite && (o.Once || isConditional):
+		err = c.doIdempotent(ctx, r, object)
+	default:
+		err = c.Do(ctx, r, object)
+	}
 	var e *Error
 	switch {
 	case errors.As(err, &e) && e.Code == api.CodeKeyNotFound:

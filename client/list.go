@@ -77,6 +77,34 @@ func (c *Client) Find(ctx context.Context, bucket string, q Query) iter.Seq2[*ap
 	return c.listObjects(ctx, bucket, q.query(), q.Limit)
 }
 
+// Count returns how many keys a listing has, without fetching them. Give it a prefix as for List, a prefix
+// and q.Range as for Group, or "" and a query as for Find. It has the options and guarantees of those, but
+// refuses q.Limit and q.Reverse. A long count takes several requests, each with its own time limit.
+func (c *Client) Count(ctx context.Context, bucket, prefix string, q Query) (int64, error) {
+	if q.Limit != 0 || q.Reverse {
+		return 0, invalidArgument("Count does not support Range.Limit and Range.Reverse: leave them out")
+	}
+	query := url.Values{"count": {"true"}, "is": q.Is}
+	setUnlessEmpty(query, "prefix", prefix)
+	setUnlessEmpty(query, "by", q.By)
+	setUnlessEmpty(query, "from", q.From)
+	setUnlessEmpty(query, "to", q.To)
+
+	var total int64
+	cursor := ""
+	for {
+		var part api.Count
+		if err := c.sendListing(ctx, bucket, query, cursor, &part); err != nil {
+			return 0, err
+		}
+		total += part.Count
+		if part.Cursor == "" {
+			return total, nil
+		}
+		cursor = part.Cursor
+	}
+}
+
 // ListPage returns one page of the keys that begin with prefix, with their values. It has at most limit
 // keys, up to api.MaxPageKeys; 0 means 100. cursor is "" for the first page, and otherwise the Cursor of
 // the previous one. A page can be short or empty: only one without a cursor is the last.
@@ -160,24 +188,28 @@ func paginate[T any](ctx context.Context, c *Client, bucket string, query url.Va
 	}
 }
 
-// readPage reads one page of a listing. It does not modify query.
-func readPage[T any](ctx context.Context, c *Client, bucket string, query url.Values, size int, cursor string) (*api.Page[T], error) {
+// sendListing makes one request of a listing or a count. It adds the cursor and the options to query.
+func (c *Client) sendListing(ctx context.Context, bucket string, query url.Values, cursor string, out api.Response) error {
 	if err := c.options.checkListing("a listing"); err != nil {
-		return nil, err
+		return err
 	}
 	if values := query["is"]; values != nil && len(values) == 0 {
-		return nil, invalidArgument("Query.Is is empty, and would match every key: give it a value, or leave it nil")
+		return invalidArgument("Query.Is is empty, and would match every key: give it a value, or leave it nil")
 	}
-	query = maps.Clone(query)
-	query.Set("limit", strconv.Itoa(size))
 	setUnlessEmpty(query, "cursor", cursor)
 	setUnlessEmpty(query, "r", c.options.R)
 	if c.options.Sloppy != nil {
 		query.Set("sloppy", strconv.FormatBool(*c.options.Sloppy))
 	}
+	return c.Do(ctx, Request{Path: keysPath + url.PathEscape(bucket), Query: query, Timed: true}, out)
+}
 
+// readPage reads one page of a listing. It does not modify query.
+func readPage[T any](ctx context.Context, c *Client, bucket string, query url.Values, size int, cursor string) (*api.Page[T], error) {
+	query = maps.Clone(query)
+	query.Set("limit", strconv.Itoa(size))
 	page := &api.Page[T]{}
-	if err := c.Do(ctx, Request{Path: keysPath + url.PathEscape(bucket), Query: query, Timed: true}, page); err != nil {
+	if err := c.sendListing(ctx, bucket, query, cursor, page); err != nil {
 		return nil, err
 	}
 	if query.Has("reverse") && page.Receipt == nil { // only ordered pages have a receipt

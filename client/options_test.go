@@ -109,6 +109,8 @@ func TestEmptyAndElapsedValuesAreRefused(t *testing.T) {
 		assert.Equal(t, api.CodeInvalidArgument, e.Code)
 	}
 	refused(c.FindPage(ctx, "b", Query{By: "email", Is: []string{}}, ""))
+	refused(c.Count(ctx, "b", "", Query{By: "email", Is: []string{}}))
+	refused(c.Count(ctx, "b", "", Query{Range: Range{Limit: 1}}))
 	refused(c.DeletePrefix(ctx, "b", ""))
 	refused(c.With(Options{W: "all"}).DeletePrefix(ctx, "b", "a/"))
 	refused(c.ConfigureBucket(ctx, "b", BucketConfig{TTL: -1}))

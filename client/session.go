@@ -83,6 +83,9 @@ func (s *session) rememberAbsence(path, context string) {
 // put cannot overwrite them.
 func (s *session) rememberPatch(path, condition, context string, values []api.Value) {
 	earlier := s.context(path)
+	if condition == Exists && len(values) == 0 && earlier != "" {
+		return // Exists took the place of the session's context, so the new one does not cover that
+	}
 	mayHideWrites := isRevision(context) && len(values) == 0 && condition != earlier
 	if mayHideWrites && isCondition(earlier) {
 		return

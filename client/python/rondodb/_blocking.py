@@ -150,6 +150,7 @@ class Client:
     list = _iterate(AsyncClient.list)
     group = _iterate(AsyncClient.group)
     find = _iterate(AsyncClient.find)
+    count = _call(AsyncClient.count)
     list_page = _call(AsyncClient.list_page)
     group_page = _call(AsyncClient.group_page)
     find_page = _call(AsyncClient.find_page)

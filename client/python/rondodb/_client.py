@@ -32,9 +32,10 @@ from ._errors import (
 from ._failover import MAX_TRIES, NETWORK_ERRORS, Cluster, network_error
 from ._idempotency import SenderPool
 from ._limiter import Call
-from ._listing import Watcher, log_watch_error, paginate, read_page
+from ._listing import Watcher, count_keys, log_watch_error, paginate, read_page
 from ._lock import AsyncLock, Streaks
 from ._model import (
+    EXISTS,
     NO_CONTEXT,
     UNSET,
     Duration,
@@ -151,6 +152,7 @@ class AsyncClient:
 
         self._cluster = Cluster(self._runtime, urls, trust, headers, limit, max_in_flight)
         self._encoder = ValueEncoder(json_default)
+        self._merge_buckets: set[str] = set()  # see _patch_existing
         self._senders = SenderPool(self._cluster)
         self._streaks: Streaks = {}
         self._session: Session | None = None
@@ -277,6 +279,7 @@ class AsyncClient:
 
         None removes a field, and {"$add": n} increments a counter. In a linearizable bucket,
         "$min" and "$max" next to "$add" limit the result, or OutOfBoundsError is raised.
+        if_match=EXISTS keeps it from creating the key, also in a merge bucket.
         """
         query = _parameters(sloppy, full_receipt, return_value)
         request = key_request("PATCH", bucket, key, w=w, dw=dw, ttl=encode_ttl(ttl), **query)
@@ -406,6 +409,31 @@ class AsyncClient:
         """
         query = _index_query(by, equals) | _range(start, end, reverse, r, sloppy)
         return paginate(self._cluster, bucket, query, limit)
+
+    async def count(
+        self,
+        bucket: str,
+        *,
+        prefix: Key = "",
+        by: str | None = None,
+        equals: str | float | tuple[str | float, ...] | Unset = UNSET,
+        start: Key | float | None = None,
+        end: Key | float | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> int:
+        """Return how many keys list, group or find would yield, without fetching them.
+
+        equals is the value of the first field of the index, or a tuple for several fields. A long
+        count takes several requests, each with its own time limit.
+        """
+        if equals == ():
+            raise InvalidArgumentError("equals is empty: give it a value, or leave it out")
+        if equals is UNSET:
+            equals = ()
+        query = _index_query(by, equals if isinstance(equals, tuple) else (equals,))
+        query |= {"prefix": key_text(prefix) or None, "from": start, "to": end}
+        return await count_keys(self._cluster, bucket, query | {"r": r, "sloppy": sloppy})
 
     async def list_page(
         self,
@@ -794,7 +822,8 @@ class AsyncClient:
     ) -> WriteResult:
         required = condition("if_match", if_match)
         is_conditional = if_absent or required is not None
-        if is_conditional:
+        patches_existing = request.method == "PATCH" and required == EXISTS
+        if is_conditional and not patches_existing:
             context = condition("context", explicit_context)
         else:
             for_patch = request.method == "PATCH"
@@ -805,15 +834,38 @@ class AsyncClient:
         if is_revision(context) or is_revision(required):
             request.requires_revision = (0,)
 
-        document = await self._send(request, once=once or is_conditional or is_revision(context))
+        if patches_existing and not once:
+            document = await self._begin_call()._patch_existing(bucket, request)
+        else:
+            once = once or is_conditional or is_revision(context)
+            document = await self._send(request, once=once)
         result = decode_write(bucket, key, document)
         if self._session and request.method == "PATCH":
-            self._session.remember_patch(result, NO_CONTEXT if if_absent else required or context)
+            base = context if patches_existing else required or context
+            self._session.remember_patch(result, NO_CONTEXT if if_absent else base)
         else:
             self._remember(result, is_absent=request.method == "DELETE")
         if document.get("result_expired"):
             raise result_expired(result)
         return result
+
+    async def _patch_existing(self, bucket: str, request: Request) -> Document:
+        """Send a patch with the condition EXISTS.
+
+        That needs an idempotency key to be retried in a linearizable bucket, but a merge bucket
+        refuses one. The client learns the type from the responses.
+        """
+        if bucket not in self._merge_buckets:
+            try:
+                return await self._send(request, once=True)
+            except InvalidArgumentError:  # no attempt was applied
+                request.headers.pop("Idempotency-Key", None)
+        document = await self._send(request, once=False)
+        if is_revision(document["context"]):
+            self._merge_buckets.discard(bucket)  # it was dropped and created again
+        else:
+            self._merge_buckets.add(bucket)
+        return document
 
     async def _retry_or_raise(self, tries: int, error: RondoError) -> None:
         if tries >= MAX_TRIES or not (error.temporary or error.code == "too_many_siblings"):
@@ -909,7 +961,7 @@ def _range(
     return {"from": start, "to": end, "reverse": reverse, "values": True, "r": r, "sloppy": sloppy}
 
 
-def _index_query(by: str, equals: tuple[str | float, ...]) -> dict[str, Any]:
+def _index_query(by: str | None, equals: tuple[str | float, ...]) -> dict[str, Any]:
     for value in equals:
         if not isinstance(value, (str, int, float)):
             raise InvalidArgumentError(f"cannot find {value!r}: use a str, a number or a bool")

@@ -53,6 +53,20 @@ async def paginate(
         cursor = page.cursor
 
 
+async def count_keys(cluster: Cluster, bucket: str, query: dict[str, Any]) -> int:
+    """Add up the counts of all parts of a listing."""
+    total = 0
+    cursor = None
+    while True:
+        parameters = query | {"count": True, "cursor": cursor}
+        request = Request("GET", bucket_path(bucket), parameters, read_only=True)
+        part = (await cluster.send(request, cluster.new_call())).document
+        total += part["count"]
+        cursor = part.get("cursor")
+        if not cursor:
+            return total
+
+
 def log_watch_error(error: RondoError) -> None:
     logging.getLogger("rondodb").warning("watch failed; retrying: %s", error)
 

@@ -1,6 +1,6 @@
 """The contexts that a session carries from call to call."""
 
-from ._model import NO_CONTEXT, Entry, Key, WriteResult
+from ._model import EXISTS, NO_CONTEXT, Entry, Key, WriteResult
 from ._wire import is_revision, key_bytes, key_text
 
 
@@ -32,6 +32,8 @@ class Session:
         older condition, so that a put cannot overwrite them.
         """
         earlier = self._contexts.get((result.bucket, result.key))
+        if condition == EXISTS and not result.versions and earlier:
+            return  # EXISTS took the place of the earlier context, so the new one does not cover it
         may_hide_writes = is_revision(result.context) and not result.versions
         if may_hide_writes and _is_condition(earlier) and condition != earlier:
             return

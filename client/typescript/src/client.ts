@@ -1,11 +1,11 @@
 import { type BatchResult, MAX_BATCH, runBatch } from "./batch.js";
 import { type BucketSettings, configureBucket, deletePrefix, dropBucket } from "./buckets.js";
 import { escapeKey, keyText, prefixQuery, targetOf } from "./encoding.js";
-import { type Entry, type Key, NO_CONTEXT, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
+import { type Entry, EXISTS, type Key, NO_CONTEXT, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
 import { asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
-import { sendOnce } from "./idempotency.js";
+import { patchExisting, sendOnce } from "./idempotency.js";
 import { type Call, noteProgress } from "./limiter.js";
-import { listEntries, type Listing, listKeys, listPage, type Page, rangeQuery } from "./list.js";
+import { countKeys, listEntries, type Listing, listKeys, listPage, type Page, rangeQuery } from "./list.js";
 import { Lock } from "./lock.js";
 import { type Operation, PreparedOperation, type TxnOperation } from "./operation.js";
 import { checkOptions, queryOf, SUPPORTED } from "./options.js";
@@ -15,6 +15,7 @@ import type {
   CallOptions,
   CommitOptions,
   Config,
+  CountOptions,
   DeleteOptions,
   FindOptions,
   GetAllOptions,
@@ -172,6 +173,15 @@ export class Client {
   async *find<T = unknown>(bucket: string, by: string, options: FindOptions = {}): AsyncGenerator<Entry<T>, void> {
     checkOptions(options, SUPPORTED.find);
     yield* listEntries<T>(this.#transport, indexListing(bucket, by, options));
+  }
+
+  /**
+   * Returns how many keys `list`, `group` or `find` would yield, without fetching them. A long count takes
+   * several requests, each with its own time limit.
+   */
+  async count(bucket: string, options: CountOptions = {}): Promise<number> {
+    checkOptions(options, SUPPORTED.count);
+    return countKeys(this.#transport, bucket, options);
   }
 
   /** Returns one page of the keys that begin with a prefix, with their values. */
@@ -350,7 +360,8 @@ export class Client {
     const { action, bucket, key, options } = request;
     const { body, source } = await this.#send(call, request);
     const result = new WriteResult<T>(bucket, key, body, source);
-    const condition = options.ifAbsent ? NO_CONTEXT : (options.ifMatch ?? options.context);
+    const revision = options.ifMatch === EXISTS ? undefined : options.ifMatch;
+    const condition = options.ifAbsent ? NO_CONTEXT : (revision ?? options.context);
     this.#session?.remember(targetOf(bucket, key), action, result, condition);
     if (body.result_expired) throw new ResultExpiredError(result);
     return result;
@@ -373,7 +384,8 @@ export class Client {
   async #send(call: Call, { action, bucket, key, options, value, expires }: KeyRequest): Promise<Reply<WireEntry>> {
     const target = targetOf(bucket, key);
     const isConditional = options.ifAbsent || options.ifMatch !== undefined;
-    const context = options.context ?? (isConditional ? undefined : this.#session?.context(target, action));
+    const patchesExisting = action === "patch" && options.ifMatch === EXISTS;
+    const context = options.context ?? (isConditional && !patchesExisting ? undefined : this.#session?.context(target, action));
     const headers: Record<string, string> = {};
     if (context) headers["Rondo-Context"] = context;
     if (options.ifAbsent) headers["If-None-Match"] = "*";
@@ -389,7 +401,10 @@ export class Client {
     };
 
     const once = !request.readOnly && (options.once || isConditional || isRevision(context));
-    const sending = once ? sendOnce<WireEntry>(this.#transport, request, call) : this.#transport.send<WireEntry>(request, call);
+    let sending: Promise<Reply<WireEntry>>;
+    if (patchesExisting && !options.once) sending = patchExisting(this.#transport, bucket, request, call);
+    else if (once) sending = sendOnce(this.#transport, request, call);
+    else sending = this.#transport.send(request, call);
     const reply = await sending.catch(asResult);
     if (!(reply instanceof RondoError)) return reply;
     reply.message = `${action} ${JSON.stringify(keyText(key))} in bucket ${bucket}: ${reply.message}`;

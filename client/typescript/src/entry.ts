@@ -16,7 +16,7 @@ export type Key = string | Uint8Array;
  */
 export const NO_CONTEXT = "none";
 
-/** The condition that a linearizable key has any value, for `ifMatch` or the `context` of an operation. */
+/** The condition that a key has any value, for `ifMatch` or the `context` of an operation. */
 export const EXISTS = "exists";
 
 /** Which replicas a response is based on. */

@@ -1,6 +1,7 @@
-import { asResult, OutcomeUnknownError, RondoError } from "./errors.js";
+import type { WireEntry } from "./entry.js";
+import { asResult, InvalidArgumentError, OutcomeUnknownError, RondoError } from "./errors.js";
 import type { Call } from "./limiter.js";
-import { isTooOldToResend, markUncertain, type Request } from "./request.js";
+import { isRevision, isTooOldToResend, markUncertain, type Request } from "./request.js";
 import { MAX_TRIES, waitToRetry } from "./retry.js";
 import { type Reply, type Transport, USUAL_NODE_TIMEOUT_MS } from "./transport.js";
 
@@ -123,6 +124,24 @@ export function sendOnce<Body>(transport: Transport, request: Request, call: Cal
       transport.senders.release(sender);
     }
   });
+}
+
+/**
+ * Sends a patch with the condition EXISTS. That needs an idempotency key to be retried in a linearizable
+ * bucket, but a merge bucket refuses one. The client learns the type from the responses.
+ */
+export async function patchExisting(transport: Transport, bucket: string, request: Request, call: Call): Promise<Reply<WireEntry>> {
+  if (!transport.mergeBuckets.has(bucket)) {
+    try {
+      return await sendOnce<WireEntry>(transport, request, call);
+    } catch (error) {
+      if (!(error instanceof InvalidArgumentError)) throw error; // otherwise, no attempt was applied
+    }
+  }
+  const reply = await transport.send<WireEntry>(request, call);
+  if (isRevision(reply.body.context)) transport.mergeBuckets.delete(bucket); // it was dropped and created again
+  else transport.mergeBuckets.add(bucket);
+  return reply;
 }
 
 /** Reports whether a node found the time in the key too far in the past or in the future. */

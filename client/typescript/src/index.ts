@@ -26,6 +26,7 @@ export type {
   CallOptions,
   CommitOptions,
   Config,
+  CountOptions,
   DeleteOptions,
   FindOptions,
   GetAllOptions,

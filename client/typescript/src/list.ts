@@ -1,7 +1,7 @@
-import { checkBucket, escapeKey } from "./encoding.js";
+import { checkBucket, escapeKey, prefixQuery } from "./encoding.js";
 import { decodeKey, Entry, type Key, type Receipt, type WireEntry, type WireKey } from "./entry.js";
 import { invalidArgument } from "./errors.js";
-import { type FindOptions, type GroupOptions, type IndexValue, queryOf, type ReadOptions } from "./options.js";
+import { type CountOptions, type IndexValue, queryOf, type ReadOptions } from "./options.js";
 import type { Reply, Transport } from "./transport.js";
 
 const KEYS_PER_PAGE = 1000;
@@ -51,6 +51,21 @@ export async function listPage<T>(transport: Transport, listing: Listing): Promi
   return { entries: entriesOf<T>(listing, page), cursor: page.body.cursor };
 }
 
+/** Adds up the counts of all parts of a listing. */
+export async function countKeys(transport: Transport, bucket: string, options: CountOptions): Promise<number> {
+  let target = `/v1/kv/${checkBucket(bucket)}?count=true${rangeQuery(options)}${queryOf(options)}`;
+  if ("prefix" in options) target += prefixQuery(options.prefix!);
+  if ("by" in options) target += parameter("by", options.by);
+  let total = 0;
+  for (let position = ""; ; ) {
+    const request = { method: "GET", target: target + position, readOnly: true };
+    const { body } = await transport.send<{ count: number; cursor?: string }>(request, transport.newCall(options.signal));
+    total += body.count;
+    if (!body.cursor) return total;
+    position = parameter("cursor", body.cursor);
+  }
+}
+
 function withValues(listing: Listing): Listing {
   return { ...listing, query: `${listing.query}&values=true` };
 }
@@ -81,7 +96,7 @@ function readPage<Element>(transport: Transport, listing: Listing, size: number,
   return transport.send({ method: "GET", target, readOnly: true }, transport.newCall(listing.signal));
 }
 
-export function rangeQuery(options: GroupOptions | FindOptions): string {
+export function rangeQuery(options: CountOptions & { reverse?: boolean }): string {
   let query = options.reverse ? "&reverse=true" : "";
   if (options.from !== undefined) query += parameter("from", options.from);
   if (options.to !== undefined) query += parameter("to", options.to);

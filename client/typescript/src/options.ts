@@ -68,7 +68,7 @@ export interface DeleteOptions extends Omit<BatchOptions, "r">, CommitOptions {
   context?: string;
   /** Linearizable buckets: the key must not exist. */
   ifAbsent?: boolean;
-  /** Linearizable buckets: the key must still have this context or, for EXISTS, any value. */
+  /** Linearizable buckets: the key must still have this context or, for EXISTS, any value. Merge buckets: EXISTS, on a patch. */
   ifMatch?: string;
   /** Linearizable buckets: adds an idempotency key, so that the write can be retried. Conditions imply it. */
   once?: boolean;
@@ -105,6 +105,13 @@ export type IndexValue = string | number | bigint | boolean;
 export interface FindOptions extends RangeOptions<IndexValue> {
   /** Exact values for the leading fields of the index. The bounds apply to the next field. */
   is?: IndexValue | readonly IndexValue[];
+}
+
+export interface CountOptions extends Omit<RangeOptions<Key | IndexValue>, "reverse" | "limit">, Pick<FindOptions, "is"> {
+  /** As for `list` or, with bounds, for `group`. */
+  prefix?: Key;
+  /** A secondary index, as for `find`. */
+  by?: string;
 }
 
 export interface PageOptions extends ReadOptions {
@@ -168,6 +175,7 @@ export const SUPPORTED = {
   list: READ,
   group: RANGE,
   find: [...RANGE, "is"],
+  count: [...READ, "prefix", "by", "is", "from", "to"],
   listPage: [...READ, "limit", "cursor"],
   groupPage: [...RANGE, "cursor"],
   findPage: [...RANGE, "is", "cursor"],

@@ -1,5 +1,5 @@
 import { targetOf } from "./encoding.js";
-import { type Key, NO_CONTEXT } from "./entry.js";
+import { EXISTS, type Key, NO_CONTEXT } from "./entry.js";
 import { isRevision } from "./request.js";
 
 /** The latest context of each key, by target. */
@@ -16,6 +16,8 @@ export class Session {
   /** Stores the context of the response to an action, which may have required a condition. */
   remember(target: string, action: string, { context, versions }: { context: string; versions: unknown[] }, condition?: string): void {
     const earlier = this.#contexts.get(target);
+    // EXISTS took the place of the earlier context, so the new one does not cover that.
+    if (action === "patch" && condition === EXISTS && versions.length === 0 && earlier) return;
     // The revision of a patch may include writes that the session has not seen, which a put must not overwrite.
     const mayHideWrites = action === "patch" && isRevision(context) && versions.length === 0;
     if (mayHideWrites && isCondition(earlier) && condition !== earlier) return;

@@ -47,6 +47,8 @@ export class Transport {
   /** For long polls. A waiter for a lock that gets no slot polls with ordinary requests. */
   readonly polls: Limiter;
   readonly senders = new Senders();
+  /** See patchExisting. */
+  readonly mergeBuckets = new Set<string>();
   /** The locks that were just released, by target. */
   readonly streaks = new Map<string, Streak>();
   readonly #hasDefaultLimit: boolean;

@@ -566,6 +566,15 @@ virtual("a patch does not hide an unseen write from a session", async () => {
   }
 });
 
+virtual("count follows cursors, and refuses what it cannot honor", async () => {
+  const { db, requests } = scripted([json({ count: 2, cursor: "x" }), json({ count: 0, cursor: "y" }), json({ count: 3 })]);
+  assert.equal(await db.count("b", { by: "tags", is: "db" }), 5);
+  assert.deepEqual(requests.map(({ url }) => url.searchParams.get("cursor")), [null, "x", "y"]);
+  for (const options of ["a/", { limit: 1 }, { prefix: undefined }, { by: undefined }, { by: "tags", is: undefined }]) {
+    await assert.rejects(db.count("b", options), InvalidArgumentError);
+  }
+});
+
 virtual("a session forgets a deleted prefix", async () => {
   for (const [bucket, prefix, key, want] of [
     ["b", "a/", "a/1", undefined],

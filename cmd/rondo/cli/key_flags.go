@@ -48,7 +48,7 @@ func (f *keyFlags) addWriteFlags(s *shell.Session, cmd *cobra.Command) {
 	f.addFlags(cmd, shell.Writes)
 	flags := cmd.Flags()
 	flags.BoolVar(&f.options.IfAbsent, "if-absent", false, "write only if the key does not exist (linearizable buckets only)")
-	flags.StringVar(&f.options.IfMatch, "if-match", "", "write only if the key still has this `REVISION`, as printed by -o raw, or any value for \"exists\" (linearizable buckets only)")
+	flags.StringVar(&f.options.IfMatch, "if-match", "", "write only if the key still has this `REVISION`, as printed by -o raw, or any value for \"exists\" (linearizable buckets; \"exists\" also for a patch in a merge bucket)")
 	flags.BoolVar(&f.options.Once, "once", false, "retry with an idempotency key, so that the write is applied exactly once (linearizable buckets only)")
 	s.AddOutputFlag(flags, "table (a summary)", "json (the node's response)", "raw (the new context)")
 }

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -30,6 +31,7 @@ const listExamples = `  rondo list carts
   rondo list carts --prefix al --values
   rondo list messages --prefix room42/ --reverse --limit 50 --values
   rondo list customers --by email --is ada@example.org
+  rondo list carts --count
   rondo list carts --all -o raw > keys.txt`
 
 // listFlags holds the flags of "rondo list".
@@ -44,6 +46,7 @@ type listFlags struct {
 	all     bool
 	cursor  string
 	values  bool
+	count   bool
 	r       string
 	keys    keyFlags // only for --key-base64
 }
@@ -71,10 +74,14 @@ func newListCommand(s *shell.Session) *cobra.Command {
 	flags.BoolVar(&f.all, "all", false, "list all keys, ignoring --limit")
 	flags.StringVar(&f.cursor, "cursor", "", "continue from the `CURSOR` that a previous listing printed")
 	flags.BoolVar(&f.values, "values", false, "also show the newest version of each key")
+	flags.BoolVar(&f.count, "count", false, "print only the number of matching keys, however many there are")
 	flags.StringVar(&f.r, "r", "", "`COUNT` of replicas that must respond: 1 to n, one, local, quorum, each or all")
 	s.AddOutputFlag(flags, "table", "json", "raw")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
+		if f.count {
+			return countKeys(cmd, s, c, args[0], &f)
+		}
 		if f.limit < 1 {
 			return shell.UsageError(fmt.Errorf("--limit %d: must be at least 1", f.limit))
 		}
@@ -111,6 +118,36 @@ func (f *listFlags) query() (url.Values, error) {
 		query.Set("r", f.r)
 	}
 	return query, nil
+}
+
+// countKeys prints the number of keys that the flags select.
+func countKeys(cmd *cobra.Command, s *shell.Session, c *client.Client, bucket string, f *listFlags) error {
+	for _, name := range []string{"limit", "cursor", "reverse", "values"} {
+		if cmd.Flags().Changed(name) {
+			return shell.UsageError(fmt.Errorf("--count prints only the number of all matching keys: omit --%s", name))
+		}
+	}
+	query, err := f.query()
+	if err != nil {
+		return err
+	}
+	selection := client.Query{By: f.by, Is: f.is, Range: client.Range{From: query.Get("from"), To: query.Get("to")}}
+
+	start := time.Now()
+	stop := s.StartProgress(func() string { return fmt.Sprintf("counting keys: %v", time.Since(start).Round(time.Second)) })
+	count, err := c.With(client.Options{R: f.r}).Count(cmd.Context(), bucket, query.Get("prefix"), selection)
+	stop()
+	if err != nil {
+		return err
+	}
+	if count == 0 {
+		// Zero is the answer for an empty bucket, but not for a misspelled one.
+		err := s.CheckHasKeys(cmd.Context(), bucket)
+		if err != nil && !errors.Is(err, shell.ErrEmptyBucket) {
+			return err
+		}
+	}
+	return s.PrintResult(map[string]int64{"count": count}, fmt.Sprintln(count))
 }
 
 // listKeys prints pages of keys until there are no more, or the limit is reached.

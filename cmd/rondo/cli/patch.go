@@ -12,7 +12,8 @@ import (
 
 const patchHelp = `Update fields of a JSON object in a bucket with --resolve merge. The patch is a
 JSON merge patch (RFC 7396): each field in it replaces that field of the object,
-and null removes a field. {"$add": 1} increments a number.
+and null removes a field. {"$add": 1} increments a number. A patch creates a
+missing key. With --if-match exists, it fails with exit code 5 instead.
 
 In linearizable buckets, "$min" and "$max" next to "$add" limit the result: if
 it would be outside them, nothing is written and the exit code is 5.
@@ -22,7 +23,7 @@ See docs/api/patch.md.`
 const patchExamples = `  rondo buckets set pages --resolve merge
   rondo patch pages home '{"visits":{"$add":1},"theme":"dark","draft":null}'
   rondo patch pages home '{"visits":{"$add":1}}' --return-value
-  rondo patch pages home '{}' --ttl 30m
+  rondo patch pages home '{}' --ttl 30m --if-match exists
   rondo buckets set stock --consistency linearizable
   rondo patch stock sku-9 '{"left":{"$add":-1,"$min":0}}' --once`
 

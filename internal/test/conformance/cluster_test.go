@@ -41,7 +41,11 @@ const (
 	expiring     = "expiring" // has a TTL
 )
 
-const sortedIndex = "owner,name"
+const (
+	sortedIndex  = "owner,name"
+	tagIndex     = "tags"    // of merged
+	counterIndex = "owner,n" // of merged
+)
 
 // cluster is a secured cluster of three nodes.
 type cluster struct {
@@ -77,7 +81,7 @@ func startCluster(t *testing.T) *cluster {
 	return c
 }
 
-// createBuckets returns when every node knows the buckets, the index and the user.
+// createBuckets returns when every node knows the buckets, the indexes and the user.
 func (c *cluster) createBuckets(t *testing.T) {
 	create := func(name string, settings api.Bucket) {
 		settings.N = len(c.nodes)
@@ -90,19 +94,19 @@ func (c *cluster) createBuckets(t *testing.T) {
 	for _, name := range []string{linearizable, "orders", "sales"} {
 		create(name, api.Bucket{Consistency: "linearizable"})
 	}
-	create(merged, api.Bucket{Resolve: "merge"})
+	create(merged, api.Bucket{Resolve: "merge", Index: []string{tagIndex, counterIndex}})
 	create(expiring, api.Bucket{TTL: "24h"})
 	create(sorted, api.Bucket{Group: "/", Index: []string{sortedIndex}})
 
 	for _, url := range c.urls() {
 		db, err := client.New(client.Config{Nodes: []string{url}, TLS: c.tlsConfig(), User: c.user.Name, Password: c.user.Password})
 		require.NoError(t, err)
-		poll.Until(t, "the last bucket's index", patience, pollTick, func() error {
-			for _, err := range db.With(client.Options{R: "all"}).Find(t.Context(), sorted, client.Query{By: sortedIndex}) {
+		for index, bucket := range map[string]string{sortedIndex: sorted, tagIndex: merged, counterIndex: merged} {
+			poll.Until(t, "the index "+index, patience, pollTick, func() error {
+				_, err := db.With(client.Options{R: "all"}).FindPage(t.Context(), bucket, client.Query{By: index}, "")
 				return err
-			}
-			return nil
-		})
+			})
+		}
 		db.Close()
 	}
 }

@@ -28,6 +28,11 @@ var featureScenarios = scenarios{
 	"siblings":              (*scenario).mergeSiblings,
 	"conditions":            (*scenario).conditions,
 	"key must exist":        (*scenario).keyMustExist,
+	"patch if exists":       (*scenario).patchIfExists,
+	"patch in a session":    (*scenario).patchIfExistsInSession,
+	"count":                 (*scenario).count,
+	"tag query":             (*scenario).tagQuery,
+	"counter query":         (*scenario).counterQuery,
 	"bounds":                (*scenario).bounds,
 	"session":               (*scenario).session,
 	"pages":                 (*scenario).pages,
@@ -104,6 +109,77 @@ func (s *scenario) keyMustExist() {
 	revision := s.do(replace).Context
 	assert.Equal(s, revision, s.do(commit).Objects[0].Context)
 	assert.Equal(s, []string{"second"}, s.stored(linearizable, s.key))
+}
+
+func (s *scenario) patchIfExists() {
+	for _, condition := range []Options{{IfMatch: api.Exists}, {Context: api.Exists}} {
+		increment := s.increment().with(condition)
+		s.failWith(api.CodePreconditionFailed, api.NotApplied, increment)
+		assert.Empty(s, s.stored(merged, s.key))
+		s.store(merged, s.key, "{}")
+		s.do(increment)
+		s.assertCount(merged, 1)
+		s.remove(merged, s.key)
+	}
+	s.failWith(api.CodeInvalidArgument, api.NotApplied, s.increment().with(Options{IfMatch: api.Exists, Once: true}))
+
+	patch := s.operation("patch", "", addOne)
+	patch.Context = api.Exists
+	failure := s.do(batchOf(merged, patch)).Objects[0].Error
+	require.NotNil(s, failure)
+	assert.Equal(s, api.CodePreconditionFailed, failure.Code)
+}
+
+// patchIfExistsInSession checks that a later delete removes what the session has seen, and nothing else.
+func (s *scenario) patchIfExistsInSession() {
+	open := s.openCommand(s.nodes[0].URL())
+	open.Session = true
+	s.do(open)
+	s.do(s.command("put", merged, `{"user":"ann"}`))
+	_, err := s.admin.Patch(s.Context(), merged, s.key, []byte(`{"unseen":1}`))
+	require.NoError(s, err)
+	s.do(s.command("patch", merged, `{"theme":"dark"}`).with(Options{IfMatch: api.Exists}))
+	s.do(s.command("patch", merged, "{}").with(Options{Context: api.Exists}))
+	s.do(s.command("delete", merged, ""))
+	assert.Equal(s, []string{`{"unseen":1}`}, s.stored(merged, s.key))
+}
+
+// count makes the nodes return a cursor after every two keys.
+func (s *scenario) count() {
+	prefix := s.key + "/"
+	for name := range strings.FieldsSeq("a b c d e") {
+		s.store(sorted, prefix+name, fmt.Sprintf(`{"owner":%q,"name":%q}`, s.key, name))
+	}
+	s.openProxied().reads.always(func(x *exchange) {
+		x.request.URL.RawQuery += "&limit=2"
+		pass(x)
+	})
+	count := func(c Command) int {
+		c.Op = "count"
+		c.Bucket = sorted
+		return s.do(c).Count
+	}
+	assert.Equal(s, 5, count(Command{Prefix: []byte(s.key)}))
+	assert.Equal(s, 3, count(Command{Prefix: []byte(prefix), From: "b", To: "e"}))
+	assert.Equal(s, 4, count(Command{By: sortedIndex, Is: []string{s.key}, From: "b"}))
+	assert.Zero(s, count(Command{Prefix: []byte(prefix + "z")}))
+}
+
+func (s *scenario) tagQuery() {
+	s.store(merged, s.key+"array", fmt.Sprintf(`{"tags":[%[1]q,"other",%[1]q]}`, s.key))
+	s.store(merged, s.key+"set", fmt.Sprintf(`{"tags":{%q:true}}`, s.key))
+	s.store(merged, s.key+"false", fmt.Sprintf(`{"tags":{%q:false}}`, s.key))
+	found := s.do(Command{Op: "find", Bucket: merged, By: tagIndex, Is: []string{s.key}})
+	assert.ElementsMatch(s, []string{s.key + "array", s.key + "set"}, found.keys())
+}
+
+func (s *scenario) counterQuery() {
+	patch := fmt.Appendf(nil, `{"owner":%q,"n":{"$add":5}}`, s.key)
+	for player := range strings.FieldsSeq("a b c b a b") {
+		s.do(Command{Op: "patch", Bucket: merged, Key: []byte(s.key + player), Value: patch})
+	}
+	top := s.do(Command{Op: "find", Bucket: merged, By: counterIndex, Is: []string{s.key}, From: "10", Reverse: true})
+	assert.Equal(s, []string{s.key + "b", s.key + "a"}, top.keys())
 }
 
 func (s *scenario) bounds() {

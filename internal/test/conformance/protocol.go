@@ -82,6 +82,7 @@ type Reply struct {
 	Token    string  `json:"token"`
 	Cursor   string  `json:"cursor"`
 	Deleted  int     `json:"deleted"`
+	Count    int     `json:"count"`
 	Ready    bool    `json:"ready"`
 }
 

@@ -30,6 +30,7 @@ func retryScenarios() scenarios {
 		"unknown, then superseded": (*scenario).unknownThenSuperseded,
 		"several rounds":           (*scenario).severalRounds,
 		"lost conditional writes":  (*scenario).lostConditionalWrites,
+		"lost patch if exists":     (*scenario).lostPatchIfExists,
 		"lost transaction":         (*scenario).lostTransaction,
 		"lost update":              (*scenario).lostUpdate,
 		"conflicts":                (*scenario).conflicts,
@@ -185,6 +186,31 @@ func (s *scenario) severalRounds() {
 	writes := p.writes.requests()
 	require.GreaterOrEqual(s, len(writes), 3)
 	assert.Greater(s, writes[2].arrived.Sub(writes[1].arrived), 900*time.Millisecond, "the wait for Retry-After")
+}
+
+// lostPatchIfExists checks that the same call is retried in a linearizable bucket, but not in a merge bucket.
+func (s *scenario) lostPatchIfExists() {
+	s.store(merged, s.key, "{}")
+	s.store(linearizable, s.key, "{}")
+	exists := Options{IfMatch: api.Exists}
+	increment := s.increment().with(exists)
+	p := s.startProxy()
+	s.open(p.urls[0])
+
+	p.writes.next(disconnect)
+	assert.Equal(s, api.Unknown, s.fail(increment).Outcome, "a refusal says nothing about an earlier attempt")
+	p.writes.next(pass, applied(disconnect)) // the node refuses the idempotency key
+	assert.Equal(s, api.Unknown, s.fail(increment).Outcome)
+	s.assertCount(merged, 1)
+
+	s.do(increment) // from now on, the first request has no idempotency key
+	p.writes.next(applied(disconnect))
+	assert.Equal(s, api.Unknown, s.fail(increment).Outcome)
+	s.assertCount(merged, 3)
+
+	p.writes.next(applied(disconnect))
+	s.do(s.command("patch", linearizable, addOne).with(exists))
+	s.assertCount(linearizable, 1)
 }
 
 // lostConditionalWrites checks that a write does not conflict with its own first attempt.

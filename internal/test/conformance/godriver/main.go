@@ -94,6 +94,9 @@ func (d *driver) execute(c command) (reply, error) {
 	case "delete_prefix":
 		deleted, err := db.DeletePrefix(ctx, c.Bucket, string(c.Prefix))
 		return reply{Deleted: int(deleted)}, err
+	case "count":
+		count, err := db.Count(ctx, c.Bucket, string(c.Prefix), client.Query{By: c.By, Is: c.Is, Range: bounds})
+		return reply{Count: int(count)}, err
 	case "list_page":
 		return replyOfPage(db.ListPage(ctx, c.Bucket, string(c.Prefix), c.Limit, c.Cursor))
 	case "group_page":

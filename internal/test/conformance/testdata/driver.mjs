@@ -89,6 +89,9 @@ const commands = {
   },
   drop_bucket: (c) => db.dropBucket(c.bucket),
   delete_prefix: async (c) => ({ deleted: await db.deletePrefix(c.bucket, keyOf(c.prefix)) }),
+  async count({ bucket, prefix, by, is, from, to }) {
+    return { count: await db.count(bucket, optionsOf({ prefix: keyOf(prefix), by, is, from, to })) };
+  },
   list_page: ({ bucket, prefix, limit, cursor }) => db.listPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
   group_page: ({ bucket, prefix, limit, cursor }) => db.groupPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
   find_page: ({ bucket, by, is, limit, cursor }) => db.findPage(bucket, by, { is, limit, cursor }).then(encodePage),

@@ -170,6 +170,11 @@ class Driver:
             case "find_page":
                 page = self.db.find_page(bucket, command["by"], *command["is"], **position)
                 return describe_page(await resolve(page))
+            case "count":
+                query = {"by": command.get("by"), "start": bounds["start"], "end": bounds["end"]}
+                if "is" in command:
+                    query["equals"] = tuple(command["is"])
+                return {"count": await resolve(self.db.count(bucket, prefix=prefix, **query))}
             case "list":
                 found = await collect(self.db.list(bucket, prefix))
                 return {"objects": [{"key": encode(key)} for key in found]}

@@ -157,8 +157,11 @@ func TestListAndDeleteByPrefix(t *testing.T) {
 	put(t, "listed", "b/1", "2", PutParams{})
 
 	page := expect(c.ListWithResponse(t.Context(), "listed", &ListParams{Prefix: new("b/"), Values: new(true), Timeout: patience}))(t, 200).JSON200
-	equal(t, "keys with the prefix", len(page.Keys), 1)
-	equal[any](t, "value", must(page.Keys[0].AsPageEntry())(t).Values[0].Value, 2.0)
+	equal(t, "keys with the prefix", len(*page.Keys), 1)
+	equal[any](t, "value", must((*page.Keys)[0].AsPageEntry())(t).Values[0].Value, 2.0)
+
+	counted := expect(c.ListWithResponse(t.Context(), "listed", &ListParams{Count: new(true), Timeout: patience}))(t, 200).JSON200
+	equal(t, "count", *counted.Count, 2)
 
 	progress := lastLine[BulkDeleteProgress](t, must(c.BulkDelete(t.Context(), "listed", &BulkDeleteParams{Prefix: new("b/")}))(t))
 	equal(t, "deleted keys", progress.Deleted, 1)
@@ -167,7 +170,7 @@ func TestListAndDeleteByPrefix(t *testing.T) {
 	params := &ListParams{Limit: new(1), Timeout: patience}
 	for more := true; more; more = params.Cursor != nil {
 		page := expect(c.ListWithResponse(t.Context(), "listed", params))(t, 200).JSON200
-		for _, entry := range page.Keys {
+		for _, entry := range *page.Keys {
 			key := must(entry.AsKey())(t)
 			names = append(names, must(key.AsTextKey())(t))
 		}
