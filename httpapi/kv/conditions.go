@@ -79,7 +79,9 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 	case len(header["Idempotency-Key"]) > 0 && (!isConditional || patchesExisting): // clients add one to a condition unasked
 		err = problem.Invalid("the header Idempotency-Key needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
 	case patchesExisting:
-		token, hasToken, err = tokenFromConditionalHeaders(header, token, hasToken)
+		// A causal context is not a condition, so a session may send its own as well.
+		options.MustExist = true
+		_, _, err = tokenFromConditionalHeaders(header, "", false)
 	default:
 		err = rejectConditionalHeaders(header, "conditional writes and locks need a linearizable bucket. Set consistency=linearizable on a new bucket before its first write. In this one, Rondo-Context makes a write replace exactly what was read")
 	}
