@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -48,6 +49,15 @@ func TestCountOfSeveralPages(t *testing.T) {
 		total, requests := a.countAll("by=tags&timeout=150ms")
 		assert.Equal(t, keys, total, "with a short timeout")
 		assert.Greater(t, requests, 1, "requests with a short timeout")
+
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			time.Sleep(60 * time.Millisecond) // the key has been counted, and the last page is still to come
+			assert.Equal(t, http.StatusOK, a.call("n2", "PUT", "kv/b/g/0-0", `{"tags":["z"]}`).Status)
+		})
+		total, _ = a.countAll("by=tags")
+		writer.Wait()
+		assert.Equal(t, keys, total, "while a key moves to a later page")
 
 		for _, query := range []string{"values=true", "salvage=true", "sectors=1", "preview=5"} {
 			assert.Equal(t, http.StatusBadRequest, a.call("n1", "GET", "kv/b?count=true&"+query, "").Status, query)

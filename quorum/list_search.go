@@ -110,7 +110,7 @@ func (s *searchSource) scan(ctx context.Context) (scanResult, *request.Error) {
 func (s *searchSource) checkOversizedKeys(result scanResult) *request.Error {
 	for _, response := range result.responses {
 		if key := response.ExcessOversizedKey; key != "" {
-			return request.Reject(api.CodeConflict, "the index %s cannot be searched, because more than %d keys on one node, such as %q, have more than %d members or %d KiB of index entries in that field: shorten or delete them, or store each member under its own key in a key group", s.query.Index, replica.MaxOversizedKeys, key, fields.MaxMembers, fields.MaxMemberBytes>>10)
+			return request.Reject(api.CodeConflict, "the index %s cannot be searched, because more than %d keys or %d MiB of values on one node, such as %q, have too many members in that field (over %d, or %d KiB of index entries): shorten or delete them, or store each member under its own key in a key group", s.query.Index, replica.MaxOversizedKeys, replica.MaxOversizedBytes>>20, key, fields.MaxMembers, fields.MaxMemberBytes>>10)
 		}
 	}
 	return nil

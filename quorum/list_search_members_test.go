@@ -73,3 +73,25 @@ func TestSearchRefusesTooManyOversizedKeys(t *testing.T) {
 		assert.Empty(t, searchAllPages(t, c, ListOptions{IgnoreMembers: true, Limit: 1}), "a search as DynamoDB's API makes it")
 	})
 }
+
+func TestSearchRefusesTooManyOversizedBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := orders(t, 3, indexed)
+		defer c.close()
+		small := withNumbers(0, fields.MaxMembers+1)
+		putOrders(t, c, small+strings.Repeat(" ", replica.MaxOversizedBytes), small)
+		_, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"x"}, Limit: 1})
+		errorOf(t, err, api.CodeConflict)
+	})
+}
+
+func TestOversizedKeyTakesOneRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := orders(t, 3, indexed)
+		defer c.close()
+		putOrders(t, c, withNumbers(0, 5*fields.MaxMembers))
+		before := c.sent("list")
+		assert.Equal(t, []string{"0000"}, searchAllPages(t, c, ListOptions{Limit: 10}))
+		assert.LessOrEqual(t, c.sent("list")-before, 2, "scan requests")
+	})
+}

@@ -55,6 +55,10 @@ func (o *Objects) recycleSharedBatch(shared *sharedBatch) {
 // wait for the batch's stripes, and the memory that the batch holds until it is committed.
 const maxBatchBytes = 1 << 20
 
+// indexChangeBytes is what each changed index entry counts toward maxBatchBytes. A small array can have a
+// thousand entries.
+const indexChangeBytes = 256
+
 // WriteAll performs many merges and updates at a fraction of the cost of separate calls. It stores
 // a few hundred small objects in one or two atomic batches. Writes to the same key take effect in
 // order. Each write has its own result, and a failed one does not stop the others. WriteAll is as

@@ -179,7 +179,7 @@ func (o *Objects) commitChange(w *keyWrite, c change) error {
 	if shared := w.shared; shared != nil {
 		o.addToBatch(&shared.batch, staged)
 		shared.changes = append(shared.changes, staged)
-		shared.objectBytes += len(c.value)
+		shared.objectBytes += len(c.value) + len(w.indexChanges)*indexChangeBytes
 		return nil
 	}
 

@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -98,6 +99,9 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 	return nil
 }
 
+// maxCountedKeys is the number of keys after which a count returns a cursor, which bounds its memory.
+const maxCountedKeys = 100_000
+
 // count responds with the number of keys on consecutive pages, and the cursor of the last one. It begins
 // no page after half of the timeout.
 func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListOptions, onlyOnePage bool) error {
@@ -111,8 +115,16 @@ func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListO
 		return err
 	}
 
-	total := len(page.Keys)
-	for page.Cursor != "" && !onlyOnePage && time.Until(deadline) > reserve {
+	// In an index, a key whose value changes can be on several pages, as a rising score often is.
+	seen := map[uint64]bool{}
+	for {
+		for _, key := range page.Keys {
+			seen[ring.Digest([]byte(key))] = true
+		}
+		mayContinue := !onlyOnePage && len(seen) < maxCountedKeys && time.Until(deadline) > reserve
+		if page.Cursor == "" || !mayContinue {
+			break
+		}
 		options.Cursor = page.Cursor
 		next, err := h.config.Coordinator.List(ctx, c.BucketID, options)
 		if err != nil {
@@ -121,13 +133,12 @@ func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListO
 		if page.Receipt != nil && next.Receipt != nil {
 			quorum.CombineReceipts(next.Receipt, page.Receipt)
 		}
-		total += len(next.Keys)
 		page = next
 	}
 
 	out := &c.Response
 	out.BeginJSON(http.StatusOK)
-	out.Buf = fmt.Appendf(out.Buf[:0], `{"count":%d`, total)
+	out.Buf = fmt.Appendf(out.Buf[:0], `{"count":%d`, len(seen))
 	finishPage(c, &page)
 	return nil
 }

@@ -19,7 +19,7 @@ type ScanRequest struct {
 	Bucket     string
 	Prefix     string     // of the keys
 	After      Position   // start after this entry
-	Limit      int        // maximum number of entries to return
+	Limit      int        // maximum number of entries to return, besides those of oversized keys
 	MaxScanned int        // maximum number of index entries to examine
 	MaxBytes   int        // unless 0, report the sizes of the objects, and stop once they add up to this
 	Partitions []int      // ascending
@@ -138,7 +138,7 @@ type ScanResponse struct {
 	// Building is set if the replica has not finished building the field index. Entries is then empty.
 	Building bool
 
-	// ExcessOversizedKey names an oversized key if there are more than MaxOversizedKeys. Entries is then empty.
+	// ExcessOversizedKey names an oversized key if there are too many to examine. Entries is then incomplete.
 	ExcessOversizedKey string
 
 	// Summary is set with PageQuery.SummaryOnly.

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,10 +11,13 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// MaxOversizedKeys is the number of keys in fields.OversizedRange that a search examines on one node.
-const MaxOversizedKeys = 100
+// These limit the keys in fields.OversizedRange that a search examines on one node.
+const (
+	MaxOversizedKeys  = 100
+	MaxOversizedBytes = 8 << 20 // of their objects; the last one may exceed it
+)
 
-// scanFieldIndex scans the requested ranges of a field index, as if oversized keys had all their entries.
+// scanFieldIndex scans the requested ranges of a field index, and examines its oversized keys.
 func (s *scanner) scanFieldIndex(ctx context.Context) error {
 	spans := s.remainingSpans()
 
@@ -33,7 +37,11 @@ func (s *scanner) scanFieldIndex(ctx context.Context) error {
 		return nil
 	}
 
-	for name := range oversized {
+	for _, name := range slices.Sorted(maps.Keys(oversized)) {
+		if s.objectBytes > MaxOversizedBytes {
+			s.response.ExcessOversizedKey = name
+			return nil
+		}
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -72,7 +80,7 @@ func (s *scanner) find(span Span, visit func(entry string, valueSize int) bool) 
 func (s *scanner) scanSpans(ctx context.Context, spans []Span) error {
 	visit := func(entry string, valueSize int) bool {
 		if strings.HasPrefix(entry[valueSize:], s.req.Prefix) {
-			s.addIndexEntry(entry, valueSize)
+			s.response.Entries = append(s.response.Entries, searchEntry(entry, valueSize))
 		}
 		return s.recordExamined(ctx, Position{Name: entry}, searchCheckInterval)
 	}
@@ -84,8 +92,8 @@ func (s *scanner) scanSpans(ctx context.Context, spans []Span) error {
 	return nil
 }
 
-func (s *scanner) addIndexEntry(entry string, valueSize int) {
-	s.response.Entries = append(s.response.Entries, ScanEntry{Position: Position{Name: entry}, State: vclock.Live, ValueSize: valueSize})
+func searchEntry(entry string, valueSize int) ScanEntry {
+	return ScanEntry{Position: Position{Name: entry}, State: vclock.Live, ValueSize: valueSize}
 }
 
 // findOversizedKeys adds to names the oversized keys that the search must examine.
@@ -108,44 +116,38 @@ func (s *scanner) findOversizedKeys(names map[string]bool) error {
 	})
 }
 
-// addOversizedKey adds to the response the entries that a key would have in the part that was scanned.
+// addOversizedKey adds to the response the first entry that a key would have in the part that was scanned.
+// One is enough, because the coordinator then reads the key, and places it by its value.
 func (s *scanner) addOversizedKey(name string, spans []Span) error {
 	encoded, _, err := s.replica.store.Get(s.bucket.PlaceKey(s.layout, s.req.Bucket, name))
 	if err != nil || len(encoded) == 0 {
 		return err
 	}
+	s.objectBytes += len(encoded)
 	object, err := vclock.DecodeObject(encoded)
 	if err != nil {
 		return err
 	}
 
 	index := s.req.Page.Search.Index
+	first := ""
 	for value := range fields.AllValues(fields.ExtractFields(object, index), index) {
-		entry, valueSize := fields.IndexEntry(value, name)
+		entry, _ := fields.IndexEntry(value, name)
 		isRequested := slices.ContainsFunc(spans, func(span Span) bool { return span.From <= entry && entry < span.To })
-		wasScanned := s.response.Done || s.compareEntries(entry, s.response.Reached.Name) <= 0
-		if isRequested && wasScanned {
-			s.addIndexEntry(entry, valueSize)
-		}
-		if len(s.response.Entries) > 2*s.req.Limit { // an array can have millions of elements
-			s.sortAndTruncate()
+		if isRequested && (first == "" || s.compareEntries(entry, first) < 0) {
+			first = entry
 		}
 	}
-	s.sortAndTruncate()
-	return nil
-}
+	wasScanned := s.response.Done || s.compareEntries(first, s.response.Reached.Name) <= 0
+	if first == "" || !wasScanned {
+		return nil
+	}
 
-// sortAndTruncate restores the order of the entries, and ends the response at ScanRequest.Limit.
-func (s *scanner) sortAndTruncate() {
-	entries := s.response.Entries
-	slices.SortFunc(entries, func(a, b ScanEntry) int { return s.compareEntries(a.Name, b.Name) })
-	entries = slices.CompactFunc(entries, func(a, b ScanEntry) bool { return a.Name == b.Name })
-	if limit := max(1, s.req.Limit); len(entries) > limit {
-		entries = entries[:limit]
-		s.response.Reached = entries[limit-1].Position
-		s.response.Done = false
+	i, found := slices.BinarySearchFunc(s.response.Entries, first, func(e ScanEntry, entry string) int { return s.compareEntries(e.Name, entry) })
+	if !found {
+		s.response.Entries = slices.Insert(s.response.Entries, i, searchEntry(first, len(first)-len(name)))
 	}
-	s.response.Entries = entries
+	return nil
 }
 
 // compareEntries compares two entries of a field index in scan order.
