@@ -30,7 +30,7 @@ var featureScenarios = scenarios{
 	"key must exist":        (*scenario).keyMustExist,
 	"patch if exists":       (*scenario).patchIfExists,
 	"patch in a session":    (*scenario).patchIfExistsInSession,
-	"count":                 (*scenario).count,
+	"count":                 (*scenario).countKeys,
 	"tag query":             (*scenario).tagQuery,
 	"counter query":         (*scenario).counterQuery,
 	"bounds":                (*scenario).bounds,
@@ -144,8 +144,8 @@ func (s *scenario) patchIfExistsInSession() {
 	assert.Equal(s, []string{`{"unseen":1}`}, s.stored(merged, s.key))
 }
 
-// count makes the nodes return a cursor after every two keys.
-func (s *scenario) count() {
+// countKeys makes the nodes return a cursor after every two keys.
+func (s *scenario) countKeys() {
 	prefix := s.key + "/"
 	for name := range strings.FieldsSeq("a b c d e") {
 		s.store(sorted, prefix+name, fmt.Sprintf(`{"owner":%q,"name":%q}`, s.key, name))
