@@ -37,7 +37,7 @@ const (
 //
 // The entries from a read quorum include every acknowledged match, but may also include values that
 // have since been overwritten. Each candidate is therefore confirmed with a quorum read, whose result
-// is evaluated against the query again.
+// is evaluated against the query again. Only a counter can be missed; see document.PossibleValues.
 type searchSource struct {
 	*pager
 	scanner partitionScanner
@@ -57,8 +57,8 @@ type searchSource struct {
 // searchMatch is a key whose current value matches the query.
 type searchMatch struct {
 	key    string
-	entry  string // the first index entry of the current value that matches, in search order
-	object vclock.Object
+	entry  string        // the first index entry of the current value that matches, in search order
+	object vclock.Object // set only if the page may return it
 }
 
 // newSearchSource returns an error if the options are not a valid query on one of the bucket's indexes.
@@ -211,7 +211,7 @@ func (s *searchSource) confirmCandidates(ctx context.Context, candidates []listC
 }
 
 // newReads returns a read for each candidate key that has not matched yet, and the index of each read's
-// candidate. A key has several entries if it has several versions, but is read only once.
+// candidate. A key has several entries if it has several versions or members, but is read only once.
 func (s *searchSource) newReads(candidates []listCandidate) (reads []*Read, candidateIndexes []int) {
 	seen := map[string]bool{}
 	for i, candidate := range candidates {
@@ -236,8 +236,15 @@ func (s *searchSource) recordIfMatch(read *Read) *request.Error {
 		return nil
 	}
 
-	s.matches[read.Key.Name] = searchMatch{key: read.Key.Name, entry: entry, object: read.Result.Object}
-	s.page.Size += vclock.EncodedSize(read.Result.Object)
+	// A key with several values is found again after the page on which it was returned.
+	match := searchMatch{key: read.Key.Name, entry: entry}
+	size := len(entry)
+	if s.options.Values && s.precedes(s.start, replica.Position{Name: entry}) {
+		match.object = read.Result.Object
+		size = vclock.EncodedSize(match.object)
+	}
+	s.matches[match.key] = match
+	s.page.Size += size
 	if !s.options.Memory.TryGrow(int64(s.page.Size)) {
 		return request.MemoryError()
 	}

@@ -32,7 +32,7 @@ type Write struct {
 type sharedBatch struct {
 	batch       leveldb.Batch
 	changes     []stagedChange
-	objectBytes int // total size of the staged objects, and of the previous objects that were read
+	stagedBytes int // total size of the staged objects and index changes, and of the previous objects that were read
 }
 
 // newSharedBatch returns an empty batch. The caller must call recycleSharedBatch.
@@ -47,11 +47,11 @@ func (o *Objects) recycleSharedBatch(shared *sharedBatch) {
 	recycleBatch(&shared.batch)
 	clear(shared.changes)
 	shared.changes = shared.changes[:0]
-	shared.objectBytes = 0
+	shared.stagedBytes = 0
 	o.batchPool.Put(shared)
 }
 
-// maxBatchBytes is the approximate limit of sharedBatch.objectBytes. It bounds how long other writes
+// maxBatchBytes is the approximate limit of sharedBatch.stagedBytes. It bounds how long other writes
 // wait for the batch's stripes, and the memory that the batch holds until it is committed.
 const maxBatchBytes = 1 << 20
 
@@ -102,7 +102,7 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 	var inIncompleteLeaves []*Write
 	for i, write := range locked {
 		// The size of an update is known only after it has run, so the batch is cut here.
-		if shared.objectBytes >= maxBatchBytes {
+		if shared.stagedBytes >= maxBatchBytes {
 			postponed = append(slices.Clone(locked[i:]), postponed...)
 			for _, write := range locked[i:] {
 				o.db.stripeOf(write.Key).Unlock()

@@ -110,7 +110,7 @@ func recycleBatch(batch *leveldb.Batch) {
 func (o *Objects) loadOldValue(w *keyWrite) (err error) {
 	w.oldValue, err = o.db.loadValue(w.oldValue, w.key, w.dataKey)
 	if w.shared != nil {
-		w.shared.objectBytes += len(w.oldValue)
+		w.shared.stagedBytes += len(w.oldValue)
 	}
 	return err
 }
@@ -179,7 +179,7 @@ func (o *Objects) commitChange(w *keyWrite, c change) error {
 	if shared := w.shared; shared != nil {
 		o.addToBatch(&shared.batch, staged)
 		shared.changes = append(shared.changes, staged)
-		shared.objectBytes += len(c.value) + len(w.indexChanges)*indexChangeBytes
+		shared.stagedBytes += len(c.value) + len(w.indexChanges)*indexChangeBytes
 		return nil
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"hash/maphash"
 	"net/http"
 	"time"
 
@@ -12,7 +13,6 @@ import (
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
-	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -57,7 +57,7 @@ func ParseListQuery(c *call.Call) ListQuery {
 	query.count = params.Bool("count")
 	query.hasLimit = params.Has("limit")
 	if query.count && (options.Values || options.Salvage || options.BySector) {
-		params.RecordError(problem.Invalid("count=true returns only a number, from a quorum: omit values, salvage and sectors"))
+		params.RecordError(problem.Invalid("count=true returns only a number: omit values, salvage and sectors"))
 	}
 
 	c.Prefix = options.Prefix
@@ -103,7 +103,7 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 const maxCountedKeys = 100_000
 
 // count responds with the number of keys on consecutive pages, and the cursor of the last one. It begins
-// no page after half of the timeout.
+// no page after half of the timeout, or after maxCountedKeys.
 func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListOptions, onlyOnePage bool) error {
 	if !onlyOnePage {
 		options.Limit = api.MaxPageKeys
@@ -117,9 +117,10 @@ func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListO
 
 	// In an index, a key whose value changes can be on several pages, as a rising score often is.
 	seen := map[uint64]bool{}
+	seed := maphash.MakeSeed()
 	for {
 		for _, key := range page.Keys {
-			seen[ring.Digest([]byte(key))] = true
+			seen[maphash.String(seed, key)] = true
 		}
 		mayContinue := !onlyOnePage && len(seen) < maxCountedKeys && time.Until(deadline) > reserve
 		if page.Cursor == "" || !mayContinue {

@@ -23,7 +23,7 @@ func TestGoldenSamples(t *testing.T) {
 	page := &PageQuery{Span: Span{From: "a", To: "z", Reverse: true}, WithDigests: true, WithObjects: true}
 	buckets := &PageQuery{BucketsOnly: true}
 	summary := &PageQuery{SummaryOnly: true}
-	search := &PageQuery{Search: &SearchQuery{Index: "a,b", Ranges: []fields.Range{{From: "x", To: "y"}}}}
+	search := &PageQuery{Search: &SearchQuery{Index: "a,b", Ranges: []fields.Range{{From: "x", To: "y"}}, WithMembers: true}}
 
 	golden.Check(t,
 		golden.Wire("prepare request", PrepareRequest{Promise: promise, Key: key, KnownDigest: 3}),
@@ -69,7 +69,7 @@ func TestGoldenSamples(t *testing.T) {
 			Ready: true, Epoch: 1, Source: 2, Sectors: []api.SectorDigest{{Sector: 3, Changes: 4, Digest: 5}},
 		}}, ScanResponse{Page: summary}),
 		golden.Wire("search request", ScanRequest{Bucket: "b", Page: search}),
-		golden.WireInto("search response", ScanResponse{Building: true, Page: search, Entries: []ScanEntry{
+		golden.WireInto("search response", ScanResponse{Building: true, ExcessOversizedKey: "k", Page: search, Entries: []ScanEntry{
 			{Position: position, State: vclock.Live, ValueSize: 2},
 		}}, ScanResponse{Page: search}),
 	)

@@ -19,14 +19,12 @@ const (
 
 // scanFieldIndex scans the requested ranges of a field index, and examines its oversized keys.
 func (s *scanner) scanFieldIndex(ctx context.Context) error {
-	spans := s.remainingSpans()
-
 	// A key may become oversized during the scan, or cease to be, so look before and after it.
 	oversized := map[string]bool{}
 	if err := s.findOversizedKeys(oversized); err != nil {
 		return err
 	}
-	if err := s.scanSpans(ctx, spans); err != nil {
+	if err := s.scanSpans(ctx, s.remainingSpans()); err != nil {
 		return err
 	}
 	if err := s.findOversizedKeys(oversized); err != nil {
@@ -45,7 +43,7 @@ func (s *scanner) scanFieldIndex(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := s.addOversizedKey(name, spans); err != nil {
+		if err := s.addOversizedKey(name); err != nil {
 			return fmt.Errorf("search the members of a key: %w", err)
 		}
 	}
@@ -118,7 +116,7 @@ func (s *scanner) findOversizedKeys(names map[string]bool) error {
 
 // addOversizedKey adds to the response the first entry that a key would have in the part that was scanned.
 // One is enough, because the coordinator then reads the key, and places it by its value.
-func (s *scanner) addOversizedKey(name string, spans []Span) error {
+func (s *scanner) addOversizedKey(name string) error {
 	encoded, _, err := s.replica.store.Get(s.bucket.PlaceKey(s.layout, s.req.Bucket, name))
 	if err != nil || len(encoded) == 0 {
 		return err
@@ -132,9 +130,12 @@ func (s *scanner) addOversizedKey(name string, spans []Span) error {
 	index := s.req.Page.Search.Index
 	first := ""
 	for value := range fields.AllValues(fields.ExtractFields(object, index), index) {
+		if !fields.InRanges(s.req.Page.Search.Ranges, value) {
+			continue
+		}
 		entry, _ := fields.IndexEntry(value, name)
-		isRequested := slices.ContainsFunc(spans, func(span Span) bool { return span.From <= entry && entry < span.To })
-		if isRequested && (first == "" || s.compareEntries(entry, first) < 0) {
+		followsCursor := s.req.After.Name == "" || s.compareEntries(entry, s.req.After.Name) > 0
+		if followsCursor && (first == "" || s.compareEntries(entry, first) < 0) {
 			first = entry
 		}
 	}

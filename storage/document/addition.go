@@ -29,6 +29,13 @@ var arrayOperators = map[string]string{
 	"$remove":   "null",
 }
 
+// fieldOperators maps MongoDB's most common other operators to advice.
+var fieldOperators = map[string]string{
+	"$inc":   `to increment a field, write {"visits":{"$add":1}}`,
+	"$set":   `to set a field, write only its value, as in {"theme":"dark"}`,
+	"$unset": `to remove a field, write {"draft":null}`,
+}
+
 var errBoundsInMerge = errors.New("$min and $max need a bucket with consistency=linearizable, because concurrent additions in a merge bucket could exceed them together")
 
 // addition is a change of an integer, whose result must be from min to max.
@@ -47,8 +54,10 @@ func parsePatch(text []byte) (jsonValue, error) {
 	if patch.isAddition() {
 		return patch, fmt.Errorf(`%w: name the field to add to, as in {"visits":{"$add":1}}`, ErrInvalid)
 	}
-	if patch.children["$inc"].children != nil { // MongoDB's form
-		return patch, fmt.Errorf(`%w "$inc": to increment a field, write {"visits":{"$add":1}}`, ErrUnknownOperator)
+	for operator, advice := range fieldOperators {
+		if patch.children[operator].children != nil {
+			return patch, fmt.Errorf("%w %q: %s", ErrUnknownOperator, operator, advice)
+		}
 	}
 	for operator := range arrayOperators { // MongoDB's form
 		for name, operand := range patch.children[operator].children {

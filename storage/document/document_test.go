@@ -143,6 +143,8 @@ func TestMistypedOperatorIsRejected(t *testing.T) {
 		`{"n":{"$max":9}}`,
 		`{"n":{"$add":1,"max":9}}`,
 		`{"$inc":{"n":1}}`,
+		`{"$set":{"n":1}}`,
+		`{"$unset":{"n":""}}`,
 		`{"new":{"n":{"$inc":1}}}`,
 	} {
 		got, err := PatchJSON([]byte(`{"n":5}`), []byte(patch))

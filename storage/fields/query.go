@@ -152,13 +152,21 @@ func EntryRanges(ranges []Range) (merged []Range) {
 	return merged
 }
 
+// InRanges reports whether an encoded value is in one of the ranges.
+func InRanges(ranges []Range, value string) bool {
+	return slices.ContainsFunc(ranges, func(r Range) bool { return r.From <= value && value < r.To })
+}
+
 // FirstMatch returns the entry at which a scan of ranges first finds a key with these values: the lowest
 // matching entry, or the highest in a reverse scan. found is false if no value is in a range.
 func FirstMatch(ranges []Range, values iter.Seq[string], key string, reverse bool) (entry string, found bool) {
 	first := ""
 	for v := range values {
-		isEarlier := !found || (v < first) != reverse
-		if isEarlier && slices.ContainsFunc(ranges, func(r Range) bool { return r.From <= v && v < r.To }) {
+		isEarlier := v < first
+		if reverse {
+			isEarlier = v > first
+		}
+		if (isEarlier || !found) && InRanges(ranges, v) {
 			first = v
 			found = true
 		}

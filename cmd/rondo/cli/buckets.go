@@ -101,9 +101,6 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 		if bucket.TTL == "0" || bucket.TTL == "0s" {
 			bucket.TTL = "" // values never expire
 		}
-		if bucket.Consistency != "" {
-			bucket.Resolve = "" // a linearizable bucket has no conflicts to resolve
-		}
 
 		row := []any{name}
 		if size, ok := sizes[name]; ok {
