@@ -43,8 +43,8 @@ const (
 
 const (
 	sortedIndex  = "owner,name"
-	tagIndex     = "tags"    // of merged
-	counterIndex = "owner,n" // of merged
+	tagIndex     = "tags"  // of merged
+	counterIndex = "score" // of merged
 )
 
 // cluster is a secured cluster of three nodes.

@@ -10,6 +10,7 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -174,12 +175,13 @@ func (s *scenario) tagQuery() {
 }
 
 func (s *scenario) counterQuery() {
-	patch := fmt.Appendf(nil, `{"owner":%q,"n":{"$add":5}}`, s.key)
+	patch := []byte(`{"score":{"$add":5}}`)
 	for player := range strings.FieldsSeq("a b c b a b") {
-		s.do(Command{Op: "patch", Bucket: merged, Key: []byte(s.key + player), Value: patch})
+		s.do(Command{Op: "patch", Bucket: merged, Key: []byte(s.key + "/" + player), Value: patch})
 	}
-	top := s.do(Command{Op: "find", Bucket: merged, By: counterIndex, Is: []string{s.key}, From: "10", Reverse: true})
-	assert.Equal(s, []string{s.key + "b", s.key + "a"}, top.keys())
+	top := s.do(Command{Op: "find", Bucket: merged, By: counterIndex, From: "10", Reverse: true})
+	isOfOtherClient := func(key string) bool { return !strings.HasPrefix(key, s.key+"/") }
+	assert.Equal(s, []string{s.key + "/b", s.key + "/a"}, slices.DeleteFunc(top.keys(), isOfOtherClient))
 }
 
 func (s *scenario) bounds() {
