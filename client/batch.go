@@ -129,12 +129,13 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 // applyDefaults fills in an operation's unset fields from the session and the options.
 func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 	put := !o.Get && !o.Patch && !o.Delete
-	path := pathOf(bucket, string(o.Key))
-	if o.Patch {
-		o.Context = cmp.Or(o.Context, c.session.contextForPatch(path))
-	} else {
-		o.Context = cmp.Or(o.Context, c.session.context(path))
+	method := http.MethodPut // a delete gets the same context
+	if o.Get {
+		method = http.MethodGet
+	} else if o.Patch {
+		method = http.MethodPatch
 	}
+	o.Context = cmp.Or(o.Context, c.session.context(pathOf(bucket, string(o.Key)), method))
 	if o.Restore != nil {
 		return // its versions have their own types and expiry
 	}

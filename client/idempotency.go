@@ -134,18 +134,17 @@ func (c *Client) patchExisting(ctx context.Context, r Request, out *api.Object) 
 	if _, isMerge := c.mergeBuckets.Load(bucket); !isMerge {
 		err := c.doIdempotent(ctx, r, out)
 		e, ok := errors.AsType[*Error](err)
-		if !ok || e.Code != api.CodeInvalidArgument || e.Outcome != api.NotApplied {
+		if !ok || e.Reason != api.ReasonNotLinearizable {
 			return err
 		}
-		r.Header.Del(idempotencyKeyHeader)
+		c.mergeBuckets.Store(bucket, true)
+		r.Header.Del(idempotencyKeyHeader) // attempts without a response were refused too
 	}
 	if err := c.Do(ctx, r, out); err != nil {
 		return err
 	}
 	if isRevision(out.Context) {
 		c.mergeBuckets.Delete(bucket) // it was dropped and created again
-	} else {
-		c.mergeBuckets.Store(bucket, true)
 	}
 	return nil
 }

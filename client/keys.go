@@ -58,7 +58,8 @@ type Options struct {
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
 	// exist, or must still have this Object.Context. Otherwise nothing is written, and
 	// IsPreconditionFailed reports true for the error. "" is no condition, but the context of a
-	// successful read is never empty: see NoContext. IfMatch also accepts Exists.
+	// successful read is never empty: see NoContext. IfMatch also accepts Exists, which works for
+	// patches in merge buckets too.
 	IfAbsent bool
 	IfMatch  string
 	// Once adds an idempotency key to each write in a linearizable bucket, so that the client can
@@ -130,10 +131,7 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 		return nil, err
 	}
 	isWrite := !isRead(r.Method)
-	causalContext := cmp.Or(o.Context, c.session.context(r.Path))
-	if r.Method == http.MethodPatch {
-		causalContext = cmp.Or(o.Context, c.session.contextForPatch(r.Path))
-	}
+	causalContext := cmp.Or(o.Context, c.session.context(r.Path, r.Method))
 	patchesExisting := r.Method == http.MethodPatch && o.IfMatch == Exists
 	if o.IfAbsent && isWrite {
 		r.Header["If-None-Match"] = []string{"*"}

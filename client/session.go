@@ -2,6 +2,7 @@ package client
 
 import (
 	"maps"
+	"net/http"
 	"net/url"
 	"strings"
 	"sync"
@@ -20,34 +21,36 @@ import (
 // create one for each user or task.
 func (c *Client) Session() *Client {
 	other := *c
-	other.session = &session{contexts: map[string]string{}}
+	other.session = &session{contexts: map[string]sessionContext{}}
 	return &other
 }
 
 // session has the latest context of each key, by path. A nil session remembers nothing.
 type session struct {
 	mu       sync.Mutex
-	contexts map[string]string
+	contexts map[string]sessionContext
 }
 
-// context returns the causal context to send for a key.
-func (s *session) context(path string) string {
+type sessionContext struct {
+	token   string
+	partial bool // it covers the session's patches, but not the document that they changed
+}
+
+// context returns the causal context to send for a key, with a request of an HTTP method.
+func (s *session) context(path, method string) string {
 	if s == nil {
 		return ""
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.contexts[path]
-}
-
-// contextForPatch is like context, but returns none that would be a condition. A patch applies to
-// whatever the value is.
-func (s *session) contextForPatch(path string) string {
-	context := s.context(path)
-	if isCondition(context) {
-		return ""
+	context := s.contexts[path]
+	if method == http.MethodPatch && isCondition(context.token) {
+		return "" // a patch applies to whatever the value is
 	}
-	return context
+	if context.partial && (method == http.MethodPut || method == http.MethodDelete) {
+		return "" // as for a key that the session has never seen
+	}
+	return context.token
 }
 
 // isCondition reports whether a linearizable bucket would take a context for a condition.
@@ -58,15 +61,20 @@ func isCondition(context string) bool {
 // remember stores the context of a response. NoContext does not replace an earlier causal context, which
 // covers more. It does replace a revision, because a linearizable key is never stale.
 func (s *session) remember(path, context string) {
+	s.store(path, sessionContext{token: context})
+}
+
+func (s *session) store(path string, context sessionContext) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	earlier := s.contexts[path]
-	if context != NoContext || earlier == "" || isRevision(earlier) {
-		s.contexts[path] = context
+	earlier := s.contexts[path].token
+	if context.token == NoContext && earlier != "" && !isRevision(earlier) {
+		context.token = earlier
 	}
+	s.contexts[path] = context
 }
 
 // rememberAbsence is remember for a key that was deleted or not found. The revision of a tombstone would
@@ -82,15 +90,14 @@ func (s *session) rememberAbsence(path, context string) {
 // may include writes that the session has not seen. The session then keeps its older condition, so that a
 // put cannot overwrite them.
 func (s *session) rememberPatch(path, condition, context string, values []api.Value) {
-	earlier := s.context(path)
-	if condition == Exists && len(values) == 0 && earlier != "" {
-		return // Exists took the place of the session's context, so the new one does not cover that
-	}
+	earlier := s.context(path, http.MethodGet)
 	mayHideWrites := isRevision(context) && len(values) == 0 && condition != earlier
 	if mayHideWrites && isCondition(earlier) {
 		return
 	}
-	s.remember(path, context)
+	isUnread := (condition == "" || condition == earlier) && s.context(path, http.MethodPut) == ""
+	isBlind := isUnread || condition == Exists || condition == NoContext
+	s.store(path, sessionContext{token: context, partial: isBlind && len(values) == 0 && !isRevision(context)})
 }
 
 // forget removes the contexts of a bucket's keys that begin with prefix.
@@ -100,7 +107,7 @@ func (s *session) forget(bucket, prefix string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.contexts, func(path, _ string) bool {
+	maps.DeleteFunc(s.contexts, func(path string, _ sessionContext) bool {
 		// The escaped form of "." is not a prefix of that of ".a".
 		unescaped, _ := url.PathUnescape(path) // pathOf has escaped it
 		return strings.HasPrefix(unescaped, keysPath+bucket+"/"+prefix)

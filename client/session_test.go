@@ -90,7 +90,7 @@ func TestSessionForgetsRevisionOfAbsentKey(t *testing.T) {
 		s.session.remember(pathOf("b", "k"), "7")
 		_, err := s.Get(t.Context(), "b", "k")
 		require.NoError(t, err)
-		assert.Equal(t, NoContext, s.session.context(pathOf("b", "k")), name)
+		assert.Equal(t, NoContext, s.session.context(pathOf("b", "k"), http.MethodGet), name)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestSessionKeepsItsConditionAfterAPatch(t *testing.T) {
 			s := c.Session()
 			s.session.remember(pathOf("b", "k"), test.earlier)
 			require.NoError(t, patch(s, test.condition))
-			assert.Equal(t, test.want, s.session.context(pathOf("b", "k")), "%s: %v", name, test)
+			assert.Equal(t, test.want, s.session.context(pathOf("b", "k"), http.MethodGet), "%s: %v", name, test)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func TestSessionForgetsADeletedPrefix(t *testing.T) {
 		s.session.remember(pathOf("b", test.key), "7")
 		_, err := s.DeletePrefix(t.Context(), test.bucket, test.prefix)
 		require.NoError(t, err)
-		assert.Equal(t, test.want, s.session.context(pathOf("b", test.key)), test)
+		assert.Equal(t, test.want, s.session.context(pathOf("b", test.key), http.MethodGet), test)
 	}
 }
 

@@ -79,7 +79,7 @@ func (c *Client) newTxnRequest(operations []api.TxnOperation) Request {
 		}
 		r.ReadOnly = false
 		if o.Action != api.TxnPatch {
-			o.Context = cmp.Or(o.Context, c.session.context(pathOf(o.Bucket, string(o.Key))))
+			o.Context = cmp.Or(o.Context, c.session.context(pathOf(o.Bucket, string(o.Key)), http.MethodPut))
 		}
 		if o.Action == api.TxnPut {
 			o.Value.ContentType = cmp.Or(o.Value.ContentType, c.options.ContentType)

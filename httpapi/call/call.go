@@ -104,6 +104,8 @@ type Call struct {
 
 	// Linearizable is set if Bucket is a linearizable bucket.
 	Linearizable bool
+	// Merge is set if Bucket is a merge bucket.
+	Merge bool
 	// Tokens encodes and decodes contexts. It is nil until the handler has opened the bucket.
 	Tokens *vclock.TokenCodec
 

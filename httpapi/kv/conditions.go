@@ -59,7 +59,7 @@ func setWriteContext(c *call.Call, options *quorum.WriteOptions, token string) (
 }
 
 // setWriteConditions stores in options what a write depends on: its context and, in a linearizable
-// bucket, its conditional headers and its idempotency key. Elsewhere, only a patch may have If-Match: *.
+// bucket, its conditional headers and its idempotency key. A patch in a merge bucket may have If-Match: *.
 func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOptions) error {
 	header := c.Request.Header
 	token, hasToken, err := contextToken(header, query)
@@ -68,7 +68,8 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 	}
 
 	isConditional := len(header["If-Match"]) > 0 || len(header["If-None-Match"]) > 0
-	patchesExisting := c.Request.Method == http.MethodPatch && requiresExistence(header.Get("If-Match"))
+	// A node that has not yet heard of a linearizable bucket must not answer like a merge bucket.
+	patchesExisting := c.Merge && c.Request.Method == http.MethodPatch && requiresExistence(header.Get("If-Match"))
 	switch {
 	case c.Linearizable:
 		token, hasToken, err = tokenFromConditionalHeaders(header, token, hasToken)
@@ -77,10 +78,15 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 		}
 		options.ID, err = idempotencyKey(header, c.Now())
 	case len(header["Idempotency-Key"]) > 0 && (!isConditional || patchesExisting): // clients add one to a condition unasked
-		err = problem.Invalid("the header Idempotency-Key needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
+		// Clients depend on this refusal. They conclude from its reason that no attempt with the header
+		// was applied, on any node, and send a patch with If-Match: * again without it.
+		refusal := problem.Invalid("the header Idempotency-Key needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
+		refusal.Reason = api.ReasonNotLinearizable
+		return refusal
 	case patchesExisting:
 		// A causal context is not a condition, so a session may send its own as well.
 		options.MustExist = true
+		hasToken = hasToken && token != api.NoContext
 		_, _, err = tokenFromConditionalHeaders(header, "", false)
 	default:
 		err = rejectConditionalHeaders(header, "conditional writes and locks need a linearizable bucket. Set consistency=linearizable on a new bucket before its first write. In this one, Rondo-Context makes a write replace exactly what was read")

@@ -70,6 +70,7 @@ func (h *Handlers) openBucketToSalvage(c *call.Call, requested consistencyLevels
 	c.BucketID = id
 	c.Tokens = h.tokenCodec(layout)
 	c.Linearizable = settings.Linearizable
+	c.Merge = settings.Merge
 
 	replicas := min(settings.N, len(layout.Members()))
 	return requested.checkSatisfiable(replicas, settings)

@@ -209,7 +209,7 @@ class AsyncClient:
             full_receipt: Add each replica's result to the receipt.
         """
         request = key_request("GET", bucket, key, r=r, **_parameters(sloppy, full_receipt))
-        set_header(request, "Rondo-Context", self._context(bucket, key, context))
+        set_header(request, "Rondo-Context", self._context(bucket, key, context, "GET"))
         try:
             document = await self._send(request)
         except NotAppliedError as error:
@@ -773,16 +773,14 @@ class AsyncClient:
     def _current_call(self) -> Call:
         return self._call or self._cluster.new_call()
 
-    def _context(
-        self, bucket: str, key: Key, explicit: str | Unset, *, for_patch: bool = False
-    ) -> str | None:
+    def _context(self, bucket: str, key: Key, explicit: str | Unset, method: str) -> str | None:
         if explicit is not UNSET or self._session is None:
             return condition("context", explicit)
-        return self._session.context(bucket, key, for_patch=for_patch)
+        return self._session.context(bucket, key, method)
 
     def _operation_context(self, bucket: str, operation: Operation) -> str | None:
-        for_patch = isinstance(operation, Patch)
-        return self._context(bucket, operation.key, operation.context, for_patch=for_patch)
+        method = type(operation).__name__.upper()
+        return self._context(bucket, operation.key, operation.context, method)
 
     def _remember(self, result: Entry | WriteResult, *, is_absent: bool) -> None:
         if self._session:
@@ -826,8 +824,7 @@ class AsyncClient:
         if is_conditional and not patches_existing:
             context = condition("context", explicit_context)
         else:
-            for_patch = request.method == "PATCH"
-            context = self._context(bucket, key, explicit_context, for_patch=for_patch)
+            context = self._context(bucket, key, explicit_context, request.method)
         set_header(request, "Rondo-Context", context)
         set_header(request, "If-None-Match", "*" if if_absent else None)
         set_header(request, "If-Match", None if required is None else '"' + required + '"')
@@ -858,13 +855,15 @@ class AsyncClient:
         if bucket not in self._merge_buckets:
             try:
                 return await self._send(request, once=True)
-            except InvalidArgumentError:  # no attempt was applied
-                request.headers.pop("Idempotency-Key", None)
+            except RondoError as error:
+                if error.problem.get("reason") != "not_linearizable":
+                    raise
+            self._merge_buckets.add(bucket)
+            del request.headers["Idempotency-Key"]
+            request.uncertain = False  # attempts without a response were refused too
         document = await self._send(request, once=False)
         if is_revision(document["context"]):
             self._merge_buckets.discard(bucket)  # it was dropped and created again
-        else:
-            self._merge_buckets.add(bucket)
         return document
 
     async def _retry_or_raise(self, tries: int, error: RondoError) -> None:

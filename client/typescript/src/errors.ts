@@ -7,6 +7,8 @@ export interface Problem {
   code: string;
   detail: string;
   outcome?: "not_applied" | "unknown";
+  /** Distinguishes the causes of some codes. */
+  reason?: string;
   /** The key's current context, after a failed condition. */
   context?: string;
   /** The operations because of which a transaction was rejected. */

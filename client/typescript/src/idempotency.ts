@@ -1,5 +1,5 @@
 import type { WireEntry } from "./entry.js";
-import { asResult, InvalidArgumentError, OutcomeUnknownError, RondoError } from "./errors.js";
+import { asResult, OutcomeUnknownError, RondoError } from "./errors.js";
 import type { Call } from "./limiter.js";
 import { isRevision, isTooOldToResend, markUncertain, type Request } from "./request.js";
 import { MAX_TRIES, waitToRetry } from "./retry.js";
@@ -135,12 +135,12 @@ export async function patchExisting(transport: Transport, bucket: string, reques
     try {
       return await sendOnce<WireEntry>(transport, request, call);
     } catch (error) {
-      if (!(error instanceof InvalidArgumentError)) throw error; // otherwise, no attempt was applied
+      if (!(error instanceof RondoError) || error.problem.reason !== "not_linearizable") throw error;
+      transport.mergeBuckets.add(bucket); // attempts without a response were refused too
     }
   }
   const reply = await transport.send<WireEntry>(request, call);
   if (isRevision(reply.body.context)) transport.mergeBuckets.delete(bucket); // it was dropped and created again
-  else transport.mergeBuckets.add(bucket);
   return reply;
 }
 

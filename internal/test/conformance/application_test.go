@@ -174,9 +174,7 @@ func (s *scenario) watchIsReady() {
 }
 
 func (s *scenario) linearizableSession() {
-	open := s.openCommand(s.nodes[0].URL())
-	open.Session = true
-	s.do(open)
+	s.openSession()
 	increment := s.operation("patch", "", addOne)
 	for _, patch := range []Command{s.command("patch", linearizable, addOne), batchOf(linearizable, increment), commitOf(increment)} {
 		s.do(s.command("get", linearizable, ""))

@@ -31,6 +31,9 @@ var featureScenarios = scenarios{
 	"key must exist":        (*scenario).keyMustExist,
 	"patch if exists":       (*scenario).patchIfExists,
 	"patch in a session":    (*scenario).patchIfExistsInSession,
+	"patch, then replace":   (*scenario).replaceAfterPatch,
+	"patch after failover":  (*scenario).patchIfExistsAfterFailover,
+	"sliding expiry":        (*scenario).slidingExpiry,
 	"count":                 (*scenario).countKeys,
 	"tag query":             (*scenario).tagQuery,
 	"counter query":         (*scenario).counterQuery,
@@ -113,7 +116,7 @@ func (s *scenario) keyMustExist() {
 }
 
 func (s *scenario) patchIfExists() {
-	for _, condition := range []Options{{IfMatch: api.Exists}, {Context: api.Exists}} {
+	for _, condition := range []Options{{IfMatch: api.Exists}, {Context: api.Exists}, {IfMatch: api.Exists, Context: api.NoContext}} {
 		increment := s.increment().with(condition)
 		s.failWith(api.CodePreconditionFailed, api.NotApplied, increment)
 		assert.Empty(s, s.stored(merged, s.key))
@@ -133,16 +136,81 @@ func (s *scenario) patchIfExists() {
 
 // patchIfExistsInSession checks that a later delete removes what the session has seen, and nothing else.
 func (s *scenario) patchIfExistsInSession() {
-	open := s.openCommand(s.nodes[0].URL())
-	open.Session = true
-	s.do(open)
+	s.openSession()
 	s.do(s.command("put", merged, `{"user":"ann"}`))
 	_, err := s.admin.Patch(s.Context(), merged, s.key, []byte(`{"unseen":1}`))
 	require.NoError(s, err)
 	s.do(s.command("patch", merged, `{"theme":"dark"}`).with(Options{IfMatch: api.Exists}))
-	s.do(s.command("patch", merged, "{}").with(Options{Context: api.Exists}))
 	s.do(s.command("delete", merged, ""))
 	assert.Equal(s, []string{`{"unseen":1}`}, s.stored(merged, s.key))
+}
+
+func (s *scenario) openSession() {
+	open := s.openCommand(s.nodes[0].URL())
+	open.Session = true
+	s.do(open)
+}
+
+// replaceAfterPatch checks what a session's put or delete replaces, depending on what it did before.
+func (s *scenario) replaceAfterPatch() {
+	get := s.command("get", merged, "")
+	patch := s.increment()
+	remove := s.command("delete", merged, "")
+	ifExists := s.operation("patch", "", addOne)
+	ifExists.Context = api.Exists
+	unseen := []string{`{"unseen":1}`}
+	for name, test := range map[string]struct {
+		before []Command
+		write  Command
+		want   []string
+	}{
+		"delete":         {[]Command{patch}, remove, nil},
+		"put":            {[]Command{patch, patch}, s.command("put", merged, `{"v":2}`), []string{`{"v":2}`}},
+		"batches":        {[]Command{patch, batchOf(merged, s.operation("patch", "", addOne))}, batchOf(merged, s.operation("delete", "", "")), nil},
+		"exists":         {[]Command{get, batchOf(merged, ifExists)}, remove, nil},
+		"read":           {[]Command{patch, get, patch}, remove, unseen},
+		"returned value": {[]Command{patch, patch.with(Options{ReturnValue: true})}, remove, unseen},
+	} {
+		s.store(merged, s.key, `{"u":1}`)
+		s.openSession()
+		for _, command := range test.before {
+			s.do(command)
+		}
+		_, err := s.admin.Patch(s.Context(), merged, s.key, []byte(unseen[0]))
+		require.NoError(s, err)
+		s.do(test.write)
+		assert.Equal(s, test.want, s.stored(merged, s.key), name)
+	}
+}
+
+// patchIfExistsAfterFailover loses the first refusal of the idempotency key.
+func (s *scenario) patchIfExistsAfterFailover() {
+	increment := s.increment().with(Options{IfMatch: api.Exists})
+	writes := &s.openProxied().writes
+	writes.next(problem(400, api.CodeInvalidArgument, api.NotApplied), applied(disconnect))
+	s.failWith(api.CodeInvalidArgument, api.NotApplied, increment)
+	s.failWith(api.CodePreconditionFailed, api.NotApplied, increment)
+	require.Len(s, writes.requests(), 4)
+
+	s.store(merged, s.key, "{}")
+	s.do(increment)
+	s.assertCount(merged, 1)
+	assert.Len(s, writes.requests(), 5, "the client remembers the refusal")
+}
+
+// slidingExpiry follows the guide to login sessions, through a client's session.
+func (s *scenario) slidingExpiry() {
+	s.openSession()
+	s.store(merged, s.key, `{"u":1}`)
+	var visit Command
+	for _, ttl := range []time.Duration{time.Hour, 2 * time.Hour, 3 * time.Hour} {
+		visit = s.command("patch", merged, "{}").with(Options{IfMatch: api.Exists, ReturnValue: true, TTLMS: ttl.Milliseconds()})
+		require.Equal(s, []string{`{"u":1}`}, s.do(visit).texts())
+		assert.WithinDuration(s, time.Now().Add(ttl), s.read(merged, s.key).Values[0].Expires, patience)
+	}
+	s.do(s.command("delete", merged, ""))
+	s.failWith(api.CodePreconditionFailed, api.NotApplied, visit)
+	assert.Empty(s, s.stored(merged, s.key))
 }
 
 // countKeys makes the nodes return a cursor after every two keys.
