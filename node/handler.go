@@ -32,7 +32,7 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 	case peer.OpCoordinate, peer.OpLock, peer.OpFinishTxn:
 		return h.node.coordinator.HandleForwardedWrite(ctx, from, layout, body)
 	case peer.OpLease:
-		return h.node.coordinator.HandleLeaseUpdate(ctx, from, layout, body)
+		return h.node.coordinator.Linearizable().HandleLeaseUpdate(ctx, from, layout, body)
 	case peer.OpForwardedBatch:
 		return h.node.coordinator.HandleForwardedBatch(ctx, from, layout, body)
 	case peer.OpList:

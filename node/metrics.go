@@ -105,7 +105,9 @@ var instanceMetrics = metrics.Table[*instance]{
 	metrics.Value(metrics.Peers.Gauge("rondo_clock_skew_seconds", "How far this node's clock is ahead of the cluster time; negative if it is behind. 0 while it is within two seconds of a majority."),
 		func(in *instance) any { return in.clock.Status().Offset.Seconds() }),
 	metrics.Value(metrics.Quorums.Gauge("rondo_txn_lock_waiters", "Requests and transactions that are waiting on this node for a locked key."),
-		func(in *instance) any { return in.coordinator.LockWaiters() + in.transactions.Stats().Waiting }),
+		func(in *instance) any {
+			return in.coordinator.Linearizable().LockWaiters() + in.transactions.Stats().Waiting
+		}),
 	metrics.Value(metrics.Storage.Gauge("rondo_dropped_keys", "Keys of dropped buckets that this node has not deleted yet."),
 		func(in *instance) any { return in.store.KeysToPurge() }),
 	metrics.Value(metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because it or their coordinator was removed from the ring, or bucket NAME was created, while it was unreachable."),

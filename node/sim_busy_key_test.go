@@ -207,7 +207,7 @@ func TestBusyKeyInDistantRegions(t *testing.T) {
 
 func (a *apiTest) busyWaiters() (count int) {
 	for _, h := range a.s.hosts {
-		count += h.running().coordinator.LockWaiters() + h.running().transactions.Stats().Waiting
+		count += h.running().coordinator.Linearizable().LockWaiters() + h.running().transactions.Stats().Waiting
 	}
 	return count
 }

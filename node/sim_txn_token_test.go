@@ -232,7 +232,7 @@ func TestTxnTokenExpiryNeedsNoParticularOwner(t *testing.T) {
 		a.do("crash n2", "wait 10s")
 		require.Equal(t, len(tokens), a.countStoredValues(tokens), "expired tokens")
 		for _, token := range tokens {
-			a.s.hosts[0].running().coordinator.Expire(token)
+			a.s.hosts[0].running().coordinator.Linearizable().Expire(token)
 		}
 		a.do("wait 5s")
 		assert.Zero(t, a.countStoredValues(tokens), "remaining tokens")

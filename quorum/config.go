@@ -190,7 +190,7 @@ type Peers interface {
 	//	peer.OpCoordinate      Coordinator.HandleForwardedWrite
 	//	peer.OpLock            Coordinator.HandleForwardedWrite
 	//	peer.OpFinishTxn       Coordinator.HandleForwardedWrite
-	//	peer.OpLease           Coordinator.HandleLeaseUpdate
+	//	peer.OpLease           Linearizable.HandleLeaseUpdate
 	//	peer.OpForwardedBatch  Coordinator.HandleForwardedBatch
 	//	peer.OpList            Coordinator.HandleList
 	//	peer.OpFallback        Coordinator.HandleFallback

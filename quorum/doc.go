@@ -46,7 +46,8 @@
 // # The linearizable path
 //
 // In a linearizable bucket, every key is a register that changes through CASPaxos (Rystsov,
-// "CASPaxos: Replicated State Machines without logs", 2018; see package register).
+// "CASPaxos: Replicated State Machines without logs", 2018; see package register). The part
+// [Linearizable] holds the state of this path.
 //
 //  1. A write is routed to the leader of the key's replica group (leader.go).
 //  2. The leader runs the prepare phase, unless it can skip it (write_linearizable.go, ballots.go).

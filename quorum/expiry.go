@@ -27,11 +27,11 @@ type expiredKeys struct {
 
 // Expire queues a register that garbage collection has found expired or locked. It does not block. If too
 // many are queued it does nothing, and garbage collection asks again later.
-func (c *Coordinator) Expire(key ring.Key) {
-	c.expired.mu.Lock()
-	defer c.expired.mu.Unlock()
-	if len(c.expired.keys) < maxQueuedReproposals {
-		c.expired.keys[key] = true
+func (l *Linearizable) Expire(key ring.Key) {
+	l.expired.mu.Lock()
+	defer l.expired.mu.Unlock()
+	if len(l.expired.keys) < maxQueuedReproposals {
+		l.expired.keys[key] = true
 	}
 }
 
@@ -51,13 +51,13 @@ func (e *expiredKeys) takeBatch() (batch []ring.Key, queued int) {
 
 // RunExpiry has the registers that were passed to Expire deleted, until ctx ends. It yields to client
 // requests while the queue is less than half full.
-func (c *Coordinator) RunExpiry(ctx context.Context, throttle pacing.Throttle) {
+func (l *Linearizable) RunExpiry(ctx context.Context, throttle pacing.Throttle) {
 	for err := ctx.Err(); err == nil; {
 		start := time.Now()
-		batch, queued := c.expired.takeBatch()
+		batch, queued := l.expired.takeBatch()
 		var deletes sync.WaitGroup
 		for _, key := range batch {
-			deletes.Go(func() { c.expire(ctx, key) })
+			deletes.Go(func() { l.expire(ctx, key) })
 		}
 		deletes.Wait()
 		if queued == 0 {
@@ -68,22 +68,22 @@ func (c *Coordinator) RunExpiry(ctx context.Context, throttle pacing.Throttle) {
 	}
 }
 
-func (c *Coordinator) expire(ctx context.Context, key ring.Key) {
-	if ctx.Err() != nil || !c.tasks.tryAdd() {
+func (l *Linearizable) expire(ctx context.Context, key ring.Key) {
+	if ctx.Err() != nil || !l.c.tasks.tryAdd() {
 		return
 	}
-	defer c.tasks.done()
+	defer l.c.tasks.done()
 	var object vclock.Object
-	stored, _, err := c.config.Local.Get(key)
+	stored, _, err := l.c.config.Local.Get(key)
 	if err == nil && stored != nil {
 		object, err = vclock.DecodeObject(stored)
 	}
 	switch {
 	case err != nil:
-		c.config.Logger.Warn("cannot read an expired linearizable key", "bucket", key.Bucket, "error", err)
+		l.c.config.Logger.Warn("cannot read an expired linearizable key", "bucket", key.Bucket, "error", err)
 	case object.IsLocked(): // that can take seconds, and must not delay the batch
-		c.Repropose(key)
-	case version.IsExpiredRegister(object, c.config.Now()):
-		c.repropose(ctx, key)
+		l.Repropose(key)
+	case version.IsExpiredRegister(object, l.c.config.Now()):
+		l.repropose(ctx, key)
 	}
 }

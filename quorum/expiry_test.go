@@ -24,7 +24,7 @@ func expiryRate(t *testing.T, queued int, pressure float64) (rate float64) {
 		for i := range queued {
 			key := ring.NewKey(first.Bucket, fmt.Sprint(i))
 			mustWrite(t, owner, key, value, WriteOptions{})
-			owner.coordinator.Expire(key)
+			owner.coordinator.linearizable.Expire(key)
 		}
 		time.Sleep(2 * value.TTL)
 		owner.store.mu.Lock()
@@ -34,7 +34,7 @@ func expiryRate(t *testing.T, queued int, pressure float64) (rate float64) {
 		const window = 2 * time.Second
 		ctx, cancel := context.WithTimeout(t.Context(), window)
 		defer cancel()
-		owner.coordinator.RunExpiry(ctx, pacing.Throttle{Pressure: func() float64 { return pressure }})
+		owner.coordinator.linearizable.RunExpiry(ctx, pacing.Throttle{Pressure: func() float64 { return pressure }})
 		deleted := queued
 		for i := range queued {
 			deleted -= owner.store.object(ring.NewKey(first.Bucket, fmt.Sprint(i))).CountValues()

@@ -505,7 +505,7 @@ func (n *memNode) Call(ctx context.Context, to ring.NodeID, layout uint64, op pe
 			"coordinate": r.serving().HandleForwardedWrite, "list": r.serving().HandleList,
 			"fallback": r.serving().HandleFallback, "write_batch": r.serving().Replica().HandleWriteBatch,
 			"read_batch": r.serving().Replica().HandleReadBatch, "prepare": r.serving().Replica().HandlePrepare,
-			"forwarded_batch": r.serving().HandleForwardedBatch, "lease": r.serving().HandleLeaseUpdate,
+			"forwarded_batch": r.serving().HandleForwardedBatch, "lease": r.serving().linearizable.HandleLeaseUpdate,
 		}
 		return handle[class](remoteContext{ctx}, n.id, layout, slices.Clone(request))
 	})

@@ -115,7 +115,7 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 		switch {
 		case attempt.needsLeader(result.Object, e) && ctx.Err() == nil:
 			r.options.detach()
-			result, e = r.c.readThroughLeader(ctx, r.key, r.options.waitUntil)
+			result, e = r.c.linearizable.readThroughLeader(ctx, r.key, r.options.waitUntil)
 			return result, ringConflict{}, e
 		case e == nil && attempt.isValidUnderCurrentRing():
 			attempt.sampleRead(first, result.Object)

@@ -40,11 +40,11 @@ const (
 
 // routeToLeader sends a linearizable write to the leader. If the leader fails or declines, it asks
 // other owners to take over.
-func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteResult, *request.Error) {
+func (l *Linearizable) routeToLeader(ctx context.Context, p *writePlan) (WriteResult, *request.Error) {
 	t := p.target
-	f := forwarding{c: c, plan: *p, idempotent: p.options.barrier || p.options.ID != register.ID{}}
+	f := forwarding{c: l.c, plan: *p, idempotent: p.options.barrier || p.options.ID != register.ID{}}
 	if p.options.waitUntil.IsZero() {
-		f.plan.options.waitUntil = WaitLimit(ctx, deadline.ToLocal(p.options.StartBy, c.config.Now))
+		f.plan.options.waitUntil = WaitLimit(ctx, deadline.ToLocal(p.options.StartBy, l.c.config.Now))
 	}
 	defer func() {
 		if f.ownLease != nil {
@@ -57,14 +57,14 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 	var declined tally.Set     // owners that deny being the leader, since known last changed
 
 	for range maxLeaderAttempts {
-		if latest := c.knownLeader(t); latest != known {
+		if latest := l.knownLeader(t); latest != known {
 			known = latest
 			declined = 0
 		}
-		candidate := c.leaderIndex(t)
+		candidate := l.leaderIndex(t)
 		worstAllowedRole := rolePreferred
 		if candidate < 0 || (failed | declined).Has(candidate) {
-			candidate = c.chooseSuccessor(t, p.options.replicaUse(&p.value), failed)
+			candidate = l.chooseSuccessor(t, p.options.replicaUse(&p.value), failed)
 			worstAllowedRole = roleLastResort
 		}
 		if candidate < 0 || ctx.Err() != nil {
@@ -83,14 +83,14 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 			failed |= 1 << candidate
 		case worstAllowedRole == rolePreferred:
 			declined |= 1 << candidate
-		case c.knownLeader(t) == known: // it declined to take over, and named no newer leader
+		case l.knownLeader(t) == known: // it declined to take over, and named no newer leader
 			failed |= 1 << candidate
 		}
 	}
 
 	e := f.finalError(ctx)
 	mayRetry := e.Outcome == api.NotApplied && ctx.Err() == nil
-	if mayRetry && c.hasRingAfter(t.layout.Version()) {
+	if mayRetry && l.c.hasRingAfter(t.layout.Version()) {
 		// The owners that were asked may have given up the key meanwhile.
 		e.Retry = request.RetryWithNewRing
 		e.NewerRing = t.layout.Version() + 1 // any newer version will do
@@ -112,7 +112,7 @@ func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole 
 	owner := t.replicas[index]
 	options := &f.plan.options
 	if options.lease == nil && index != t.self {
-		f.ownLease = c.newLease(randomLeaseID())
+		f.ownLease = c.linearizable.newLease(randomLeaseID())
 		options.lease = f.ownLease
 	}
 	if options.lease != nil {
@@ -138,8 +138,8 @@ func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole 
 	mayFailOver := f.idempotent
 	sentAt := time.Now()
 	slow := time.AfterFunc(slowLeaderDelay, func() {
-		go c.probeLeader(t, index)
-		if mayFailOver && c.awaitSilence(ctx, lease, owner, sentAt) {
+		go c.linearizable.probeLeader(t, index)
+		if mayFailOver && c.linearizable.awaitSilence(ctx, lease, owner, sentAt) {
 			cancel(context.DeadlineExceeded)
 		}
 	})
@@ -149,19 +149,19 @@ func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole 
 	if responded {
 		lease.recordResponse(owner)
 	}
-	c.ballots.observePromise(t.replicaGroup(), response.leader)
+	c.linearizable.ballots.observePromise(t.replicaGroup(), response.leader)
 	return response
 }
 
 // awaitSilence returns true once another owner should get the remaining time of a write, and false if ctx
 // ends first. Time that the write spends in the queue of its key does not count against the leader, which
 // needs a renewal of the lease to report that.
-func (c *Coordinator) awaitSilence(ctx context.Context, lease *Lease, leader ring.NodeID, sentAt time.Time) bool {
+func (l *Linearizable) awaitSilence(ctx context.Context, lease *Lease, leader ring.NodeID, sentAt time.Time) bool {
 	deadline, _ := ctx.Deadline()
 	limit := max(deadline.Sub(sentAt)/2, leaseDuration)
 	for pacing.Sleep(ctx, slowLeaderDelay/4) == nil {
 		silence := min(time.Since(sentAt), time.Since(lease.lastSeenQueued(leader)))
-		if silence >= limit || c.suspects.wasAddedAfter(leader, sentAt) {
+		if silence >= limit || l.suspects.wasAddedAfter(leader, sentAt) {
 			return true
 		}
 	}
@@ -170,17 +170,17 @@ func (c *Coordinator) awaitSilence(ctx context.Context, lease *Lease, leader rin
 
 // checkCanLead returns an error if this node cannot lead, because its own replica would not count:
 // it may have lost data or promises.
-func (c *Coordinator) checkCanLead(t *target) error {
-	if err := c.store.CheckRecovered(t.replicaGroup()); err != nil {
+func (l *Linearizable) checkCanLead(t *target) error {
+	if err := l.c.store.CheckRecovered(t.replicaGroup()); err != nil {
 		return err
 	}
-	return c.replica.CheckCanVote(t.layout)
+	return l.c.replica.CheckCanVote(t.layout)
 }
 
 // knownLeader returns the highest promise that this node knows for the key's replica group under
 // the target's ring. It is zero if there is none.
-func (c *Coordinator) knownLeader(t *target) register.Promise {
-	promise := c.ballots.highestPromise(t.replicaGroup())
+func (l *Linearizable) knownLeader(t *target) register.Promise {
+	promise := l.ballots.highestPromise(t.replicaGroup())
 	if promise.Ballot.RingVersion() < t.layout.Version() {
 		return register.Promise{}
 	}
@@ -189,13 +189,13 @@ func (c *Coordinator) knownLeader(t *target) register.Promise {
 
 // leaderIndex returns the index of the owner that should lead, or -1 if that owner is not healthy
 // and another must take over.
-func (c *Coordinator) leaderIndex(t *target) int {
+func (l *Linearizable) leaderIndex(t *target) int {
 	now := time.Now()
 	isHealthy := func(id ring.NodeID) bool {
 		counts := t.countedOwners().Has(slices.Index(t.replicas, id))
-		return counts && c.isLeaderCandidate(t, id, now, replica.ForWrite) && !c.isSuspect(t, id, now)
+		return counts && l.isLeaderCandidate(t, id, now, replica.ForWrite) && !l.isSuspect(t, id, now)
 	}
-	known := slices.Index(t.owners(), c.knownLeader(t).Leader)
+	known := slices.Index(t.owners(), l.knownLeader(t).Leader)
 	switch {
 	case known < 0:
 		return slices.IndexFunc(t.owners(), isHealthy)
@@ -206,30 +206,30 @@ func (c *Coordinator) leaderIndex(t *target) int {
 }
 
 // isSuspect reports whether an owner should lead only if no other can.
-func (c *Coordinator) isSuspect(t *target, id ring.NodeID, now time.Time) bool {
-	if c.suspects.has(id, now) {
+func (l *Linearizable) isSuspect(t *target, id ring.NodeID, now time.Time) bool {
+	if l.suspects.has(id, now) {
 		return true
 	}
 	// If no link works, the fault is probably this node's, and it must not depose a leader that serves others.
 	hasWorkingLink := func(other ring.NodeID) bool {
-		return other != c.self && !c.config.LosesLargePackets(other) && c.checkReachable(other, now) == nil
+		return other != l.c.self && !l.c.config.LosesLargePackets(other) && l.c.checkReachable(other, now) == nil
 	}
-	return c.config.LosesLargePackets(id) && slices.ContainsFunc(t.owners(), hasWorkingLink)
+	return l.c.config.LosesLargePackets(id) && slices.ContainsFunc(t.owners(), hasWorkingLink)
 }
 
 // isLeaderCandidate reports whether an owner is able to lead a write, as far as this node knows.
-func (c *Coordinator) isLeaderCandidate(t *target, id ring.NodeID, now time.Time, use replica.Use) bool {
-	if id == c.self && c.checkCanLead(t) != nil {
+func (l *Linearizable) isLeaderCandidate(t *target, id ring.NodeID, now time.Time, use replica.Use) bool {
+	if id == l.c.self && l.checkCanLead(t) != nil {
 		return false
 	}
-	return c.checkUsable(t, id, now, use) == nil
+	return l.c.checkUsable(t, id, now, use) == nil
 }
 
 // chooseSuccessor returns the index of the owner that should take over, or -1 if there is none.
 //
 // Other owners come before this node. If only the link between this node and the leader is broken,
 // a third owner reaches both, whereas these two would depose each other forever.
-func (c *Coordinator) chooseSuccessor(t *target, use replica.Use, failed tally.Set) int {
+func (l *Linearizable) chooseSuccessor(t *target, use replica.Use, failed tally.Set) int {
 	// In order of preference.
 	const (
 		currentLeader = iota // for example, one whose disk is full can still lead a delete
@@ -242,16 +242,16 @@ func (c *Coordinator) chooseSuccessor(t *target, use replica.Use, failed tally.S
 	bestRank := 0
 	for i := range (t.countedOwners() &^ failed).All() {
 		id := t.replicas[i]
-		if !c.isLeaderCandidate(t, id, now, use) {
+		if !l.isLeaderCandidate(t, id, now, use) {
 			continue
 		}
 		rank := otherOwner
 		switch {
-		case c.isSuspect(t, id, now):
+		case l.isSuspect(t, id, now):
 			rank = suspect
-		case id == c.knownLeader(t).Leader:
+		case id == l.knownLeader(t).Leader:
 			rank = currentLeader
-		case id == c.self:
+		case id == l.c.self:
 			rank = thisNode
 		}
 		if best < 0 || rank < bestRank {
@@ -266,14 +266,14 @@ func (c *Coordinator) chooseSuccessor(t *target, use replica.Use, failed tally.S
 // the leader and from other owners, and marks the leader as a suspect if it is much slower than
 // they are. The write alone does not show that: it may be queued behind others for a hot key, or
 // this node may be slow.
-func (c *Coordinator) probeLeader(t *target, leader int) {
-	if !c.tasks.tryAdd() {
+func (l *Linearizable) probeLeader(t *target, leader int) {
+	if !l.c.tasks.tryAdd() {
 		return
 	}
-	defer c.tasks.done()
+	defer l.c.tasks.done()
 	leaderID := t.replicas[leader]
 	start := time.Now()
-	if !c.suspects.tryBeginProbe(leaderID, start) {
+	if !l.suspects.tryBeginProbe(leaderID, start) {
 		return
 	}
 
@@ -283,7 +283,7 @@ func (c *Coordinator) probeLeader(t *target, leader int) {
 		if i == t.self {
 			continue
 		}
-		err := c.sendRead(t, i, false, start, start.Add(probeTimeout), replies)
+		err := l.c.sendRead(t, i, false, start, start.Add(probeTimeout), replies)
 		if err != nil && i == leader {
 			return // its circuit breaker already keeps requests away from it
 		}
@@ -300,9 +300,9 @@ func (c *Coordinator) probeLeader(t *target, leader int) {
 				tooSlow = time.After(max(slowLeaderDelay, 4*reply.took) - time.Since(start))
 			}
 		case <-tooSlow:
-			c.suspects.add(leaderID, time.Now())
+			l.suspects.add(leaderID, time.Now())
 			member, _ := t.layout.Member(leaderID)
-			c.config.Logger.Warn("a leader of linearizable keys is slow or unreachable; asking other replicas to take over", "node", member.Name)
+			l.c.config.Logger.Warn("a leader of linearizable keys is slow or unreachable; asking other replicas to take over", "node", member.Name)
 			return
 		}
 	}

@@ -45,8 +45,8 @@ func leaseOfAttempt(id register.TxnID) leaseID {
 // Lease tells the leaders of one request, or of one attempt of a transaction, that it is still wanted. It is
 // safe for concurrent use.
 type Lease struct {
-	c  *Coordinator
-	id leaseID
+	owner *Linearizable
+	id    leaseID
 
 	// The other fields are guarded by heldLeases.mu.
 	leaders []*leaderOfLease
@@ -68,7 +68,7 @@ type heldLeases struct {
 	isScheduled bool // a timer will call renewLeases
 }
 
-func (c *Coordinator) newLease(id leaseID) *Lease { return &Lease{c: c, id: id} }
+func (l *Linearizable) newLease(id leaseID) *Lease { return &Lease{owner: l, id: id} }
 
 // leader returns the state for a node, and creates it if necessary. The caller must hold heldLeases.mu.
 func (l *Lease) leader(node ring.NodeID) *leaderOfLease {
@@ -84,7 +84,7 @@ func (l *Lease) leader(node ring.NodeID) *leaderOfLease {
 
 // beginRequest must precede each request to a leader. It returns false if the lease has ended.
 func (l *Lease) beginRequest(to ring.NodeID) bool {
-	held := &l.c.heldLeases
+	held := &l.owner.heldLeases
 	held.mu.Lock()
 	defer held.mu.Unlock()
 	if l.ended {
@@ -94,28 +94,28 @@ func (l *Lease) beginRequest(to ring.NodeID) bool {
 	held.byID[l.id] = l
 	if !held.isScheduled {
 		held.isScheduled = true
-		time.AfterFunc(leaseRenewalInterval, l.c.renewLeases)
+		time.AfterFunc(leaseRenewalInterval, l.owner.renewLeases)
 	}
 	return true
 }
 
 func (l *Lease) recordResponse(from ring.NodeID) {
-	l.c.heldLeases.mu.Lock()
-	defer l.c.heldLeases.mu.Unlock()
+	l.owner.heldLeases.mu.Lock()
+	defer l.owner.heldLeases.mu.Unlock()
 	l.leader(from).unanswered--
 }
 
 // lastSeenQueued returns when a leader last reported that a request is waiting, or the zero time.
 func (l *Lease) lastSeenQueued(on ring.NodeID) time.Time {
-	l.c.heldLeases.mu.Lock()
-	defer l.c.heldLeases.mu.Unlock()
+	l.owner.heldLeases.mu.Lock()
+	defer l.owner.heldLeases.mu.Unlock()
 	return l.leader(on).queuedAt
 }
 
 // End stops the renewals, and withdraws the requests that are still waiting. These and all later ones
 // fail with api.CodeContention. End does not block, and may be called repeatedly.
 func (l *Lease) End() {
-	held := &l.c.heldLeases
+	held := &l.owner.heldLeases
 	held.mu.Lock()
 	defer held.mu.Unlock()
 	if l.ended {
@@ -125,21 +125,21 @@ func (l *Lease) End() {
 	delete(held.byID, l.id)
 	for _, leader := range l.leaders {
 		if leader.unanswered > 0 {
-			l.c.sendLeaseUpdate(leader.node, leaseUpdate{ended: []leaseID{l.id}})
+			l.owner.sendLeaseUpdate(leader.node, leaseUpdate{ended: []leaseID{l.id}})
 		}
 	}
 }
 
 // renewLeases renews the leases that are due, and schedules itself again while there are any.
-func (c *Coordinator) renewLeases() {
-	held := &c.heldLeases
+func (l *Linearizable) renewLeases() {
+	held := &l.heldLeases
 	held.mu.Lock()
 	defer held.mu.Unlock()
-	held.isScheduled = len(held.byID) > 0 && !c.tasks.closed.Load()
+	held.isScheduled = len(held.byID) > 0 && !l.c.tasks.closed.Load()
 	if !held.isScheduled {
 		return
 	}
-	time.AfterFunc(leaseRenewalInterval, c.renewLeases)
+	time.AfterFunc(leaseRenewalInterval, l.renewLeases)
 
 	byLeader := map[ring.NodeID][]leaseID{}
 	for id, lease := range held.byID {
@@ -152,23 +152,23 @@ func (c *Coordinator) renewLeases() {
 		}
 	}
 	for node, ids := range byLeader {
-		c.sendLeaseUpdate(node, leaseUpdate{renewed: ids})
+		l.sendLeaseUpdate(node, leaseUpdate{renewed: ids})
 	}
 }
 
 // sendLeaseUpdate sends an update in the background. If it is lost, the leases merely expire.
-func (c *Coordinator) sendLeaseUpdate(to ring.NodeID, update leaseUpdate) {
-	if !c.tasks.tryAdd() {
+func (l *Linearizable) sendLeaseUpdate(to ring.NodeID, update leaseUpdate) {
+	if !l.c.tasks.tryAdd() {
 		return
 	}
-	defer c.tasks.done()
-	c.tasks.run(func() {
-		status, err := c.callLeaseUpdate(to, update)
+	defer l.c.tasks.done()
+	l.c.tasks.run(func() {
+		status, err := l.callLeaseUpdate(to, update)
 		if err != nil {
-			c.config.Logger.Debug("cannot update the leases of requests", "node", to, "error", err)
+			l.c.config.Logger.Debug("cannot update the leases of requests", "node", to, "error", err)
 			return
 		}
-		for _, revoked := range c.heldLeases.recordStatus(to, status) {
+		for _, revoked := range l.heldLeases.recordStatus(to, status) {
 			revoked.End() // its other locks would only delay those who can still commit
 		}
 	})
@@ -176,15 +176,15 @@ func (c *Coordinator) sendLeaseUpdate(to ring.NodeID, update leaseUpdate) {
 
 // callLeaseUpdate bypasses the circuit breaker and the limit on calls in flight: a response says nothing
 // about the node's disk, and the requests that fill the limit depend on it.
-func (c *Coordinator) callLeaseUpdate(to ring.NodeID, update leaseUpdate) (leaseStatus, error) {
-	if to == c.self {
-		return c.grantedLeases.apply(update), nil
+func (l *Linearizable) callLeaseUpdate(to ring.NodeID, update leaseUpdate) (leaseStatus, error) {
+	if to == l.c.self {
+		return l.grantedLeases.apply(update), nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaseDuration)
 	defer cancel()
 	start := time.Now()
-	encoded, err := c.config.Peers.Call(ctx, to, 0, peer.OpLease, message.Encode(&update, 16+8*len(update.renewed)))
-	c.config.Observer.PeerCall(to, peer.OpLease.String(), message.OutcomeOf(err), time.Since(start))
+	encoded, err := l.c.config.Peers.Call(ctx, to, 0, peer.OpLease, message.Encode(&update, 16+8*len(update.renewed)))
+	l.c.config.Observer.PeerCall(to, peer.OpLease.String(), message.OutcomeOf(err), time.Since(start))
 	if err != nil {
 		return leaseStatus{}, err
 	}
@@ -209,12 +209,12 @@ func (h *heldLeases) recordStatus(from ring.NodeID, status leaseStatus) (revoked
 }
 
 // HandleLeaseUpdate renews or ends the leases of requests that another node has forwarded here.
-func (c *Coordinator) HandleLeaseUpdate(_ context.Context, _ ring.NodeID, _ uint64, payload []byte) ([]byte, error) {
+func (l *Linearizable) HandleLeaseUpdate(_ context.Context, _ ring.NodeID, _ uint64, payload []byte) ([]byte, error) {
 	update, err := message.Decode(payload, leaseUpdate{})
 	if err != nil {
 		return nil, message.NewRefusal("lease update: %v", err)
 	}
-	status := c.grantedLeases.apply(update)
+	status := l.grantedLeases.apply(update)
 	return message.Encode(&status, len(payload)), nil
 }
 

@@ -52,11 +52,11 @@ func WaitLimit(ctx context.Context, startBy time.Time) time.Time {
 }
 
 // LockWaiters returns the number of requests that are waiting on this node for locked keys.
-func (c *Coordinator) LockWaiters() int { return int(c.lockQueues.waiters.Load()) }
+func (l *Linearizable) LockWaiters() int { return int(l.lockQueues.waiters.Load()) }
 
 // proposeWhenUnlocked is runPaxosRound, but waits while the key is held or older requests wait for it.
 func (p *proposer) proposeWhenUnlocked(ctx context.Context) (api.Receipt, *request.Error) {
-	queues := p.c.lockQueues
+	queues := p.c.linearizable.lockQueues
 	hasTurn := p.options.Turn != 0 && queues.activeTurn(p.key) == p.options.Turn
 	if hasTurn || !p.options.competesForKey() || queues.countWriters(p.key) == 0 {
 		receipt, e := p.tryPropose(ctx)
@@ -76,8 +76,8 @@ func isKeyBusy(e *request.Error) bool { return e != nil && e.Code == api.CodeCon
 func (p *proposer) tryPropose(ctx context.Context) (api.Receipt, *request.Error) {
 	if p.options.locksKey() {
 		step := *p.options.step
-		p.c.lockClock.observe(step.Lock.Began)
-		step.Lock.Since = p.c.lockClock.now()
+		p.c.linearizable.lockClock.observe(step.Lock.Began)
+		step.Lock.Since = p.c.linearizable.lockClock.now()
 		p.version.Step = &step
 	}
 
@@ -101,7 +101,7 @@ func (p *proposer) tryPropose(ctx context.Context) (api.Receipt, *request.Error)
 // createProposal is createVersion for a register. The store calls it for one write of a key at a time, so
 // this is where the key passes from one request to the next.
 func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
-	queues := p.c.lockQueues
+	queues := p.c.linearizable.lockQueues
 	if p.options.competesForKey() && !p.mayTakeKey() {
 		return vclock.Object{}, request.ContentionError(p.key)
 	}
@@ -132,7 +132,7 @@ func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (
 
 // mayTakeKey is false during another request's turn, and for a lock or turn that nobody would release.
 func (p *proposer) mayTakeKey() bool {
-	if turn := p.c.lockQueues.activeTurn(p.key); turn != 0 && turn != p.options.Turn {
+	if turn := p.c.linearizable.lockQueues.activeTurn(p.key); turn != 0 && turn != p.options.Turn {
 		return false
 	}
 	keepsKey := p.options.locksKey() || p.options.beginsTurn
@@ -141,25 +141,27 @@ func (p *proposer) mayTakeKey() bool {
 
 // isAbandoned reports whether the node that sent the request has given it up, or has gone silent. A request
 // that has not waited, or has no lease, counts as wanted.
-func (p *proposer) isAbandoned() bool { return p.c.grantedLeases.hasLapsed(p.options.leaseID, 0) }
+func (p *proposer) isAbandoned() bool {
+	return p.c.linearizable.grantedLeases.hasLapsed(p.options.leaseID, 0)
+}
 
 // waitAndPropose joins the queue of the key, and proposes once the write is first and the key is free.
 func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Error) {
 	c := p.c
 	waiter := p.newLockWaiter(ctx)
-	if e := c.lockQueues.join(waiter); e != nil {
-		c.logBusyKey(p.key, c.lockQueues.countWriters(p.key))
+	if e := c.linearizable.lockQueues.join(waiter); e != nil {
+		c.linearizable.logBusyKey(p.key, c.linearizable.lockQueues.countWriters(p.key))
 		return api.Receipt{}, e
 	}
-	defer c.lockQueues.leave(waiter)
-	detach := c.grantedLeases.attach(p.options.leaseID, waiter)
+	defer c.linearizable.lockQueues.leave(waiter)
+	detach := c.linearizable.grantedLeases.attach(p.options.leaseID, waiter)
 	defer detach()
 	p.waiter = waiter
 	c.config.Observer.Event(EventLockWait, 1)
 
 	resolver := lockResolver{c: c, key: p.key}
 	for ctx.Err() == nil && !p.isAbandoned() && !c.tasks.closed.Load() {
-		if c.lockQueues.isFirst(waiter) && waiter.answer.Load() == nil {
+		if c.linearizable.lockQueues.isFirst(waiter) && waiter.answer.Load() == nil {
 			receipt, e := p.tryProposeAgain(ctx)
 			if !isKeyBusy(e) {
 				return receipt, e
@@ -173,7 +175,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 		}
 		timeLeft := time.Until(p.options.waitUntil)
 		if timeLeft <= 0 {
-			c.logBusyKey(p.key, c.lockQueues.countWriters(p.key))
+			c.linearizable.logBusyKey(p.key, c.linearizable.lockQueues.countWriters(p.key))
 			break
 		}
 		waiter.wake.Wait(ctx, min(timeLeft, lockPollInterval))
@@ -217,25 +219,25 @@ func (p *proposer) newLockWaiter(ctx context.Context) *lockWaiter {
 	}
 	if p.options.locksKey() {
 		waiter.priority = p.options.step.Lock
-		p.c.lockClock.observe(waiter.priority.Began)
+		p.c.linearizable.lockClock.observe(waiter.priority.Began)
 	} else {
-		waiter.priority.Began = p.c.lockClock.now()
+		waiter.priority.Began = p.c.linearizable.lockClock.now()
 	}
 	return waiter
 }
 
 // logBusyKey tells operators, who do not see the errors of applications, which key has caused one.
-func (c *Coordinator) logBusyKey(key ring.Key, waiters int) {
+func (l *Linearizable) logBusyKey(key ring.Key, waiters int) {
 	if waiters < minLoggedWaiters {
 		return
 	}
 	now := time.Now().UnixNano()
-	last := c.lastBusyKeyWarning.Load()
+	last := l.lastBusyKeyWarning.Load()
 	isDue := now < last || now-last >= int64(busyKeyLogInterval)
-	if !isDue || ring.IsHiddenBucket(key.Bucket) || !c.lastBusyKeyWarning.CompareAndSwap(last, now) {
+	if !isDue || ring.IsHiddenBucket(key.Bucket) || !l.lastBusyKeyWarning.CompareAndSwap(last, now) {
 		return
 	}
-	c.config.Logger.Warn("requests are waiting too long for a busy key", "bucket", ring.BucketName(key.Bucket), "key", key.Name, "waiters", waiters)
+	l.c.config.Logger.Warn("requests are waiting too long for a busy key", "bucket", ring.BucketName(key.Bucket), "key", key.Name, "waiters", waiters)
 }
 
 // lockResolver calls Config.ResolveLock for one waiter. The calls run in the background, so that the waiter
@@ -254,16 +256,16 @@ type lockResolver struct {
 // resolveIfDue starts to resolve the key's lock, unless it is too early for that.
 func (r *lockResolver) resolveIfDue(holder *register.Lock) {
 	c := r.c
-	c.lockClock.observe(holder.Since)
-	age := time.Duration(c.lockClock.now() - holder.Since)
-	abort := age >= holder.Patience || c.lockQueues.hasOlderTransaction(r.key, holder)
+	c.linearizable.lockClock.observe(holder.Since)
+	age := time.Duration(c.linearizable.lockClock.now() - holder.Since)
+	abort := age >= holder.Patience || c.linearizable.lockQueues.hasOlderTransaction(r.key, holder)
 	if !abort && age < lockPollInterval {
 		return
 	}
 	lease := leaseOfAttempt(holder.Txn)
-	abort = abort || c.grantedLeases.hasLapsed(lease, age)
+	abort = abort || c.linearizable.grantedLeases.hasLapsed(lease, age)
 	if abort {
-		c.grantedLeases.revoke(lease)
+		c.linearizable.grantedLeases.revoke(lease)
 	}
 	isRepetition := holder.Txn == r.holder && abort == r.aborts
 	if isRepetition && !r.finished.Load() && time.Since(r.startedAt) < resolveAgainAfter {

@@ -74,7 +74,7 @@ func TestWaitersProceedOldestFirst(t *testing.T) {
 		assert.Equal(t, []int{3, 2, 1}, []int{<-order, <-order, <-order})
 		assert.Zero(t, time.Since(start), "a release must wake the next waiter")
 		synctest.Wait()
-		assert.Zero(t, k.leader.LockWaiters())
+		assert.Zero(t, k.leader.linearizable.LockWaiters())
 	})
 }
 
@@ -212,9 +212,9 @@ func TestReproposeKeepsALockThatCannotBeResolved(t *testing.T) {
 		before := stored()
 		target, e := k.leader.writeTarget(k.key, WriteOptions{})
 		require.Nil(t, e)
-		k.leader.ballots.recordPreemption(target.replicaGroup(), k.leader.knownLeader(target))
+		k.leader.linearizable.ballots.recordPreemption(target.replicaGroup(), k.leader.linearizable.knownLeader(target))
 
-		k.other.Repropose(k.key)
+		k.other.linearizable.Repropose(k.key)
 		time.Sleep(10 * time.Second)
 		assert.Greater(t, register.BallotOf(stored()), register.BallotOf(before))
 		assert.Equal(t, before.Siblings[0].Lock, stored().Siblings[0].Lock)
@@ -241,11 +241,11 @@ func TestCanceledRequestLeavesTheQueue(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		assert.Equal(t, 10, k.leader.LockWaiters())
+		assert.Equal(t, 10, k.leader.linearizable.LockWaiters())
 		cancel()
 		wg.Wait()
 		synctest.Wait()
-		assert.Zero(t, k.leader.LockWaiters())
+		assert.Zero(t, k.leader.linearizable.LockWaiters())
 		assert.True(t, k.other.health.Of(k.leader.self).AllowsRequest(time.Now()), "the circuit breaker must stay closed")
 		k.release(k.holder)
 		allShow(t, k.cluster, k.key, "old")

@@ -18,40 +18,40 @@ const (
 // brings all owners up to date under the current ballot, deletes a value that has expired, and
 // resolves a lock. Repropose does not block. If too many registers are queued it does nothing, and
 // anti-entropy asks again later.
-func (c *Coordinator) Repropose(key ring.Key) {
-	if !c.tasks.tryAdd() {
+func (l *Linearizable) Repropose(key ring.Key) {
+	if !l.c.tasks.tryAdd() {
 		return
 	}
-	defer c.tasks.done()
-	needsWorker := c.reproposals.push(key)
+	defer l.c.tasks.done()
+	needsWorker := l.reproposals.push(key)
 	if needsWorker {
-		c.tasks.run(c.reproposeQueued)
+		l.c.tasks.run(l.reproposeQueued)
 	}
 }
 
 // reproposeQueued is a worker. It runs until the queue is empty or the coordinator is closed.
-func (c *Coordinator) reproposeQueued() {
+func (l *Linearizable) reproposeQueued() {
 	for {
-		key, ok := c.reproposals.pop()
-		if !ok || c.tasks.closed.Load() {
+		key, ok := l.reproposals.pop()
+		if !ok || l.c.tasks.closed.Load() {
 			return
 		}
-		c.repropose(context.Background(), key)
+		l.repropose(context.Background(), key)
 	}
 }
 
 // repropose rewrites one register. If its lock cannot be resolved, it is rewritten with the lock: the ring
 // change that would give the lock's slot a majority again may be waiting for this.
-func (c *Coordinator) repropose(ctx context.Context, key ring.Key) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+func (l *Linearizable) repropose(ctx context.Context, key ring.Key) {
+	ctx, cancel := context.WithTimeout(ctx, l.c.config.Timeout)
 	defer cancel()
-	_, e := c.readThroughLeader(ctx, key, time.Time{})
+	_, e := l.readThroughLeader(ctx, key, time.Time{})
 	if isKeyBusy(e) {
 		nobody := register.TxnID{N: 1} // a release by another attempt than the holder changes nothing
-		e = c.TxnRegisters().Release(ctx, key, nobody, nil)
+		e = l.c.TxnRegisters().Release(ctx, key, nobody, nil)
 	}
 	if e != nil {
-		c.config.Logger.Debug("cannot repropose a linearizable key", "bucket", key.Bucket, "error", e)
+		l.c.config.Logger.Debug("cannot repropose a linearizable key", "bucket", key.Bucket, "error", e)
 	}
 }
 

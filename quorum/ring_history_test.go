@@ -202,7 +202,7 @@ func (m *mover) merge(to *memNode, key ring.Key, object []byte) {
 		if !l.OwnsOrWillOwn(to.id, l.Partition(key.Token), m.storm.n) {
 			return // the ring has gone on
 		}
-		to.serving().Repropose(key)
+		to.serving().linearizable.Repropose(key)
 		m.pause(20 * time.Millisecond)
 	}
 	m.t.Errorf("%s stays different: %v", key.Name, err)

@@ -31,7 +31,7 @@ func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, 
 	var result ReadResult
 	ticket := c.admission.newTicket(ctx, Write{Key: key})
 	err := c.serveClientWrite(ctx, &c.reads, ticket, func(ctx context.Context) (e *request.Error) {
-		result, e = c.readWithBarrier(ctx, key, WriteOptions{Turn: turn, beginsTurn: true})
+		result, e = c.linearizable.readWithBarrier(ctx, key, WriteOptions{Turn: turn, beginsTurn: true})
 		return e
 	})
 	if err != nil {
@@ -45,7 +45,7 @@ func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, 
 // It counts as a write for the concurrency limit and metrics. Errors are of type *request.Error.
 func (c *Coordinator) EndTurn(ctx context.Context, key ring.Key, turn Turn) error {
 	return c.serveClientOperation(ctx, &c.writes, func(ctx context.Context) *request.Error {
-		_, e := c.putBarrier(ctx, key, WriteOptions{Turn: turn})
+		_, e := c.linearizable.putBarrier(ctx, key, WriteOptions{Turn: turn})
 		return e
 	})
 }

@@ -51,7 +51,7 @@ func TestTurnDelaysOtherWrites(t *testing.T) {
 				}
 				time.Sleep(maxTurnDuration)
 				synctest.Wait()
-				if left := len(leader.lockQueues.queues); left != 0 {
+				if left := len(leader.linearizable.lockQueues.queues); left != 0 {
 					t.Errorf("%d queues are left, want 0", left)
 				}
 			})

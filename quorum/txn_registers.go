@@ -22,7 +22,9 @@ type TxnRegisters struct{ c *Coordinator }
 func (c *Coordinator) TxnRegisters() TxnRegisters { return TxnRegisters{c} }
 
 // NewLease returns the lease for the locks of an attempt. The caller must call End.
-func (r TxnRegisters) NewLease(id register.TxnID) *Lease { return r.c.newLease(leaseOfAttempt(id)) }
+func (r TxnRegisters) NewLease(id register.TxnID) *Lease {
+	return r.c.linearizable.newLease(leaseOfAttempt(id))
+}
 
 // Admit waits until the replicas of some keys can compact values of the given sizes, or fails with
 // api.CodeOverloaded. A transaction calls it before it takes a lock, because its later steps never wait.
@@ -64,7 +66,7 @@ func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock
 	if held == nil {
 		return vclock.Object{}, &request.Error{Code: api.CodeInternal, Outcome: api.Unknown, Err: err, Detail: "the leader has returned no valid lock"}
 	}
-	r.c.lockClock.observe(held.Since)
+	r.c.linearizable.lockClock.observe(held.Since)
 	return result.Object, nil
 }
 
@@ -135,7 +137,7 @@ func (r TxnRegisters) ReadAll(ctx context.Context, keys []ring.Key, waitUntil ti
 // Leads reports whether this node expects to lead the next write of a key.
 func (r TxnRegisters) Leads(key ring.Key) bool {
 	t, e := r.c.writeTarget(key, WriteOptions{})
-	return e == nil && t.self >= 0 && r.c.leaderIndex(t) == t.self
+	return e == nil && t.self >= 0 && r.c.linearizable.leaderIndex(t) == t.self
 }
 
 // HasMajority reports whether a majority of a slot's replicas is available, as far as this node knows.
@@ -145,10 +147,12 @@ func (r TxnRegisters) HasMajority(key ring.Key) bool {
 }
 
 // LockTime returns the current time for register.Lock.Began.
-func (r TxnRegisters) LockTime() uint64 { return r.c.lockClock.now() }
+func (r TxnRegisters) LockTime() uint64 { return r.c.linearizable.lockClock.now() }
 
 // LogBusyKey warns that a key with that many waiters has made a request fail. Warnings are rate limited.
-func (r TxnRegisters) LogBusyKey(key ring.Key, waiters int) { r.c.logBusyKey(key, waiters) }
+func (r TxnRegisters) LogBusyKey(key ring.Key, waiters int) {
+	r.c.linearizable.logBusyKey(key, waiters)
+}
 
 // Origin returns the name and the region of this node, for receipts.
 func (r TxnRegisters) Origin(layout *ring.Layout) (name, region string) {

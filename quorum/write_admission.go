@@ -102,7 +102,7 @@ func (a *writeAdmission) backlogFor(t *target) admission.Backlog {
 	if !t.bucket.Linearizable {
 		return backlog
 	}
-	leader := a.c.leaderIndex(t)
+	leader := a.c.linearizable.leaderIndex(t)
 	if leader < 0 {
 		return backlog
 	}
