@@ -88,7 +88,7 @@ func (s *Server) stats() metrics.ServerStats {
 
 // Limits returns the limits on concurrent requests and their memory, for metrics.
 func (s *Server) Limits() []budget.Metered {
-	return append(s.kv.Limits(), s.env.Requests, s.pipelinedCalls, s.env.Memory)
+	return append(s.kv.Limits(), s.ops.RepairLimit(), s.env.Requests, s.pipelinedCalls, s.env.Memory)
 }
 
 // PipelinedRequests returns how many requests have arrived on pipelines.

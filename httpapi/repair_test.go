@@ -150,7 +150,7 @@ func TestRepairEndsWithItsClient(t *testing.T) {
 		c.Close()
 		assert.Error(t, <-ended, "the repair goes on without its client")
 		synctest.Wait()
-		assert.Zero(t, s.ops.RunningRepairCount(), "running repairs")
+		assert.Zero(t, s.ops.RepairLimit().InUse(), "running repairs")
 	})
 }
 
@@ -210,5 +210,6 @@ func TestRepairsAreBounded(t *testing.T) {
 		assert.Equal(t, 503, resp.StatusCode)
 		assert.NotEmpty(t, resp.Header.Get("Retry-After"))
 		assert.Contains(t, body, `"overloaded"`)
+		assert.Contains(t, body, "the limit of 4 repairs")
 	})
 }

@@ -2,12 +2,12 @@ package ops
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -35,8 +35,8 @@ func ParseRepairQuery(c *call.Call) RepairQuery {
 	return RepairQuery{partition: c.Query.Int("partition", 0, ring.MaxPartitions-1, allPartitions)}
 }
 
-// RunningRepairCount returns the number of manual repairs in progress.
-func (s *Service) RunningRepairCount() int64 { return s.repairs.Load() }
+// RepairLimit returns the limit on manual repairs in progress, for metrics.
+func (s *Service) RepairLimit() *budget.Limit { return s.repairs }
 
 // Repair synchronizes this node's partitions with their other owners, and streams the progress as
 // NDJSON. It has no timeout, but stops at the deadline or when the client disconnects.
@@ -44,16 +44,12 @@ func (s *Service) Repair(c *call.Call, query RepairQuery) error {
 	if err := s.validateRepair(c, query); err != nil {
 		return err
 	}
-	running := s.repairs.Add(1)
-	defer s.repairs.Add(-1)
-	if running > MaxRepairs {
-		return &request.Error{
-			Code:       api.CodeOverloaded,
-			Outcome:    api.NotApplied,
-			RetryAfter: 10 * time.Second,
-			Detail:     fmt.Sprintf("this node is already running %d repairs, which is its limit: wait for one to finish", MaxRepairs),
-		}
+	if err := s.repairs.TryAcquire("", 1); err != nil {
+		refusal := request.LimitError(err)
+		refusal.RetryAfter = 10 * time.Second
+		return refusal
 	}
+	defer s.repairs.Release("", 1)
 
 	ctx, cancel := c.StreamContext()
 	defer cancel()

@@ -3,12 +3,12 @@ package ops
 import (
 	"context"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -120,12 +120,12 @@ type Config struct {
 // Service implements the operator endpoints. It is safe for concurrent use.
 type Service struct {
 	config  Config
-	repairs atomic.Int64 // manual repairs in progress
+	repairs *budget.Limit // manual repairs in progress
 }
 
 // New returns a service.
 func New(config Config) *Service {
-	return &Service{config: config}
+	return &Service{config: config, repairs: budget.NewLimit("repairs", MaxRepairs)}
 }
 
 // awaitPropagation waits until all reachable members have this node's layout, and returns the sorted
