@@ -73,7 +73,7 @@ type Stats struct {
 	// which the listing index was not rebuilt.
 	SkippedRecords bool
 
-	// DataLossID describes a data loss from which the store has not recovered yet, or is "".
+	// DataLoss describes a data loss from which the store has not recovered yet, or is "".
 	DataLoss string
 
 	// RecoveringGroups is the number of replica groups that are excluded from read quorums, or -1

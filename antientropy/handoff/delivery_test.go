@@ -21,6 +21,7 @@ import (
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/rpc"
+	quorumrequest "github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -536,7 +537,7 @@ func TestHintsReceiverChecks(t *testing.T) {
 		o := fakestore.New(testPartitions, 99).Write(key, "v")
 		late := o
 		late.Siblings = slices.Clone(o.Siblings)
-		late.Siblings[0].Time = maxTimestamp + 1
+		late.Siblings[0].Time = quorumrequest.MaxTimestamp + 1
 		for _, test := range []struct {
 			name   string
 			g      *testNode

@@ -8,13 +8,10 @@ import (
 
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
+	quorumrequest "github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
-
-// maxTimestamp is the highest valid version timestamp, in Unix nanoseconds: about the year 2250. Client
-// writes have the same limit.
-const maxTimestamp = 280 * 365 * 24 * 3600 * uint64(1e9)
 
 // maxConcurrentMerges limits how many received batches are merged at a time. When a node returns, all
 // others deliver their hints at once, and it has not yet learned its usual latency.
@@ -103,7 +100,7 @@ func validateObject(encoded []byte) error {
 		return err
 	case object.Empty():
 		return errors.New("the object is empty")
-	case object.MaxTime() > maxTimestamp:
+	case object.MaxTime() > quorumrequest.MaxTimestamp:
 		return fmt.Errorf("version timestamp %d is beyond the year 2250", object.MaxTime())
 	}
 	return nil
