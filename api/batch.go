@@ -248,6 +248,8 @@ func decodeRestoredVersions(raw []byte, versions *[]Value) error {
 
 // AppendOperation appends the JSON of an operation. The result is one JSON object whatever bytes the
 // operation holds, so an invalid operation fails alone.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendOperation(dst []byte, o *Operation) []byte {
 	switch {
 	case o.Get:
@@ -312,6 +314,8 @@ type Results struct {
 }
 
 // ArrayElements yields the elements of a valid JSON array, unchanged.
+//
+// It is internal to Rondo, and may change in any release.
 func ArrayElements(list []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for rest := bytes.TrimSpace(list); len(rest) > 1; {

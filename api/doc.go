@@ -1,10 +1,13 @@
 // Package api defines the JSON documents of the HTTP API as Go types. The server writes them;
 // clients and tests read them. httpapi/openapi.json describes the same documents.
+//
+// The package is stable, except for the functions that are marked as internal, and the types of previews
+// and diagnostics. docs/stability.md lists those.
 package api
 
-// Response is a response document: any type that embeds Source.
+// Response is a response document: any type that embeds ResponseMeta.
 type Response interface {
-	// Meta returns the document's Source, which the client fills in.
+	// Meta returns the document's ResponseMeta, which the client fills in.
 	Meta() *ResponseMeta
 }
 

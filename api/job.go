@@ -73,6 +73,8 @@ type BackupRequest struct {
 const DefaultMaxPause = 30 * time.Second
 
 // PauseLimit parses and validates MaxPause.
+//
+// It is internal to Rondo, and may change in any release.
 func (r BackupRequest) PauseLimit() (time.Duration, error) {
 	if r.MaxPause == "" {
 		return DefaultMaxPause, nil
@@ -102,6 +104,8 @@ type KeptBackup struct {
 
 // ParseKeepUntil parses a time in the format of RFC 3339, or a day such as 2027-12-31, which means the end of
 // that day in UTC. The result is in whole seconds. It must be after now.
+//
+// It is internal to Rondo, and may change in any release.
 func ParseKeepUntil(text string, now time.Time) (time.Time, error) {
 	until, err := time.Parse(time.RFC3339, text)
 	if err != nil {

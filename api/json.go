@@ -30,6 +30,8 @@ func IsJSON(contentType string) bool {
 // CheckJSON returns an error unless b is exactly one JSON value in UTF-8 (RFC 8259), nested at most
 // MaxJSONDepth levels deep. Only such bytes are safe to embed in another JSON document. They may
 // still contain line breaks.
+//
+// It is internal to Rondo, and may change in any release.
 func CheckJSON(b []byte) error {
 	length, err := jsontext.ValueLength(b, MaxJSONDepth)
 	switch {
@@ -45,6 +47,8 @@ func CheckJSON(b []byte) error {
 
 // HasLineBreak reports whether b contains CR or LF, and so cannot be embedded in a line of NDJSON
 // or in a server-sent event.
+//
+// It is internal to Rondo, and may change in any release.
 func HasLineBreak(b []byte) bool {
 	return bytes.IndexByte(b, '\n') >= 0 || bytes.IndexByte(b, '\r') >= 0
 }

@@ -98,6 +98,8 @@ func (o *TxnOperation) UnmarshalJSON(b []byte) error {
 
 // AppendTxn appends the request body of a transaction. Each operation becomes one JSON object, whatever
 // bytes it holds. Unlike encoding/json, it preserves values byte for byte.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendTxn(dst []byte, operations []TxnOperation) []byte {
 	dst = append(dst, '[')
 	for i := range operations {

@@ -105,6 +105,8 @@ func (v *Value) embedsJSON() bool {
 
 // AppendVersion appends the JSON fields of a version, without the enclosing braces and without line
 // breaks. UnmarshalJSON reads them.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendVersion(dst []byte, v Value) []byte {
 	dst = AppendString(append(dst, `"content_type":`...), v.ContentType)
 	if !v.Expires.IsZero() {
@@ -122,6 +124,8 @@ func AppendVersion(dst []byte, v Value) []byte {
 
 // IsCompactText reports whether data is UTF-8, and its JSON string is either short or no longer than its
 // base64. Other text is sent as base64, because escapes can make it six times as long.
+//
+// It is internal to Rondo, and may change in any release.
 func IsCompactText(data []byte) bool {
 	if !utf8.Valid(data) { // first, because it rejects most binary data within a few bytes
 		return false
@@ -145,6 +149,8 @@ func IsCompactText(data []byte) bool {
 
 // GrowForVersions makes room in dst for large versions and the few fields that may follow them. A buffer
 // that grows while they are appended would be copied many times.
+//
+// It is internal to Rondo, and may change in any release.
 func GrowForVersions(dst []byte, versions []Value) []byte {
 	const large = 64 << 10
 	const otherFields = 1 << 10
@@ -165,6 +171,8 @@ func appendBase64Field(dst, data []byte) []byte {
 }
 
 // AppendSavedVersion is AppendVersion for exports, backups and restores, which also keep the revision.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendSavedVersion(dst []byte, v Value) []byte {
 	if v.Revision() != 0 {
 		dst = AppendString(append(dst, `"version":`...), v.Version)
@@ -174,6 +182,8 @@ func AppendSavedVersion(dst []byte, v Value) []byte {
 }
 
 // AppendVersions appends a list of versions, each as AppendSavedVersion does.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendVersions(dst []byte, versions []Value) []byte {
 	dst = append(GrowForVersions(dst, versions), '[')
 	for i, v := range versions {
@@ -187,6 +197,8 @@ func AppendVersions(dst []byte, versions []Value) []byte {
 
 // ObjectFields yields the fields of a valid JSON object. Unlike encoding/json, it keeps the white space
 // around each value, because that is part of the stored bytes. The values alias object.
+//
+// It is internal to Rondo, and may change in any release.
 func ObjectFields(object []byte) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		rest := bytes.TrimSpace(object)
@@ -265,6 +277,8 @@ func (k *Key) UnmarshalJSON(b []byte) error {
 func (k Key) MarshalJSON() ([]byte, error) { return AppendKey(nil, string(k)), nil }
 
 // AppendKey appends the JSON form of a key.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendKey(dst []byte, key string) []byte {
 	if utf8.ValidString(key) {
 		return AppendString(dst, key)
@@ -276,12 +290,16 @@ func AppendKey(dst []byte, key string) []byte {
 
 // AppendString appends s, which must be valid UTF-8, as a JSON string with as few escapes as JSON
 // allows.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendString(dst []byte, s string) []byte {
 	return append(AppendEscaped(append(dst, '"'), s), '"')
 }
 
 // AppendEscaped appends s as the inside of a JSON string. It escapes each byte on its own, so s may
 // be any piece of a valid UTF-8 text.
+//
+// It is internal to Rondo, and may change in any release.
 func AppendEscaped[T string | []byte](dst []byte, s T) []byte {
 	const hex = "0123456789abcdef"
 	from := 0
@@ -313,6 +331,8 @@ func AppendEscaped[T string | []byte](dst []byte, s T) []byte {
 }
 
 // DecodeBase64 reads standard or URL-safe base64, with or without padding.
+//
+// It is internal to Rondo, and may change in any release.
 func DecodeBase64(s string) ([]byte, error) { return decodeBase64([]byte(s)) }
 
 func decodeBase64(text []byte) ([]byte, error) {

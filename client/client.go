@@ -305,6 +305,8 @@ func (c *Client) With(o Options) *Client {
 
 // WithDefaultTimeout returns a client that behaves as if Config.Timeout were timeout, unless that is set
 // already. timeout must not be negative. The result shares its connections with c.
+//
+// It is internal to Rondo, and may change in any release.
 func (c *Client) WithDefaultTimeout(timeout time.Duration) *Client {
 	other := *c
 	other.timeout = cmp.Or(c.timeout, min(timeout, maxTimeLimit))

@@ -27,7 +27,9 @@ func TestGoldenInterfaces(t *testing.T) {
 	current.addGoPackage(t, filepath.Join(root, "api"))
 	current.addGoPackage(t, filepath.Join(root, "client"))
 
-	maps.DeleteFunc(current, func(item string, _ bool) bool { return previewItem.MatchString(item) })
+	maps.DeleteFunc(current, func(item string, _ bool) bool {
+		return previewItem.MatchString(item) || internalItem.MatchString(item)
+	})
 
 	// If the form of a source changed, new releases would record nothing from it.
 	for _, example := range []string{
@@ -65,6 +67,18 @@ var previewItem = regexp.MustCompile(strings.Join([]string{
 	`dynamodb|access[_-]key|AccessKey|encrypted-disks|\.table: |\.Bucket\.Table `,
 	`[Pp]ipelin`,
 	`/v1/digests/|[Ss]ector|^go api\.(Digests|UnknownDigest)\b`,
+	`/v1/cluster/(write-pauses|lineage|backup)\b|^go api\.(WritePause|Lineage|BackupSecret|LastBackup)`,
+	`POST /v1/kv/\{bucket\} (query large|request \S+ \[\]\.(restore|values|if_missing|saved_at))\b|ignore_read_only`,
+	`^go api\.(Operation\.(Restore|IfMissing|SavedAt|IgnoreReadOnly)|Versions|MaxRestoreBytes)\b`,
+}, "|"))
+
+// internalItem matches the items under "What is not stable" in docs/stability.md.
+var internalItem = regexp.MustCompile(strings.Join([]string{
+	`^go api\.(Append\w+|ArrayElements|ObjectFields|CheckJSON|DecodeBase64|GrowForVersions|HasLineBreak|IsCompactText) `,
+	`^go (api\.ParseKeepUntil|api\.BackupRequest\.PauseLimit|client\.Client\.WithDefaultTimeout) `,
+	`/v1/node .*\b(merkle|incarnation)\b|^go api\.(MerkleTree|PeerSync|Node\.(Merkle|Incarnation))\b`,
+	`/v1/explain/.*\.(clock|digest)\b|^go api\.(ClockEntry|ReplicaState\.(Clock|Digest))\b`,
+	`^metric rondo_(leveldb|store_table)_`,
 }, "|"))
 
 // items is a set of lines of interfaces.txt.
