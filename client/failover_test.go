@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/mempipe"
 )
 
 const (
@@ -37,7 +37,7 @@ func cluster(t *testing.T, handlers ...http.HandlerFunc) *Client {
 		if handler == nil {
 			continue
 		}
-		pipes := memnet.NewPipes()
+		pipes := mempipe.NewPipes()
 		server := &http.Server{Handler: handler}
 		go func() { _ = server.Serve(pipes) }()
 		t.Cleanup(func() { _ = server.Close() })
@@ -266,9 +266,9 @@ func TestCancellationEndsTheRequestAndKeepsTheNode(t *testing.T) {
 func TestSingleAddressReconnects(t *testing.T) {
 	for _, addresses := range [][]string{{"balancer"}, {"balancer", "balancer"}} {
 		synctest.Test(t, func(t *testing.T) {
-			var nodes []*memnet.Pipes
+			var nodes []*mempipe.Pipes
 			for _, handler := range []http.HandlerFunc{respond(503, problemNotApplied), success} {
-				listener := memnet.NewPipes()
+				listener := mempipe.NewPipes()
 				server := &http.Server{Handler: handler}
 				go server.Serve(listener)
 				defer server.Close()

@@ -17,7 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pipeline"
-	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/mempipe"
 )
 
 // pipelinedNode is an in-memory node that accepts pipelines.
@@ -69,7 +69,7 @@ func (n *pipelinedNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func withPipelines(t *testing.T, run func(t *testing.T, c *Client, first, second *pipelinedNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		var nodes []*pipelinedNode
-		listeners := map[string]*memnet.Pipes{"n0:7070": memnet.NewPipes(), "n1:7070": memnet.NewPipes()}
+		listeners := map[string]*mempipe.Pipes{"n0:7070": mempipe.NewPipes(), "n1:7070": mempipe.NewPipes()}
 		c, err := New(Config{Nodes: []string{"n0", "n1"}, Dial: func(_ context.Context, _, addr string) (net.Conn, error) {
 			return listeners[addr].Dial(), nil
 		}})
@@ -265,7 +265,7 @@ func TestProxyWithoutUpgrades(t *testing.T) {
 func TestDisablePipelining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests atomic.Int64
-		listener := memnet.NewPipes()
+		listener := mempipe.NewPipes()
 		server := &http.Server{Handler: counted(&requests, success)}
 		go server.Serve(listener)
 		defer server.Close()

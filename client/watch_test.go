@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/mempipe"
 )
 
 // say formats one result of a watch loop.
@@ -110,7 +110,7 @@ func TestWatchResumes(t *testing.T) {
 // other node.
 func TestWatchLeavesAFrozenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pipes := memnet.NewPipes()
+		pipes := mempipe.NewPipes()
 		server := &http.Server{Handler: http.HandlerFunc(
 			func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/v1/kv/flags" {

@@ -18,7 +18,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/port"
-	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/mempipe"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -67,7 +67,7 @@ func drive(b *testing.B, h http.Handler, method, target string, body []byte, hea
 
 // acceptedConn returns a connection of a port.
 func acceptedConn(b *testing.B) *port.Conn {
-	pipes := memnet.NewPipes()
+	pipes := mempipe.NewPipes()
 	b.Cleanup(func() { pipes.Close() })
 	go pipes.Dial()
 	c, err := port.New(port.Config{MaxConnections: 1}).Listen(pipes).Accept()

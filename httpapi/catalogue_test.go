@@ -21,7 +21,7 @@ import (
 
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/mempipe"
 	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -29,14 +29,14 @@ import (
 )
 
 // pipes is the listener of a server that runs in virtual time.
-type pipes struct{ *memnet.Pipes }
+type pipes struct{ *mempipe.Pipes }
 
 // inBubble runs a server in virtual time.
 func inBubble(t *testing.T, f *replica, change func(*Config), run func(t *testing.T, p *pipes, s *Server)) {
 	synctest.Test(t, func(t *testing.T) {
 		f.changes = watch.NewSource() // waiting on a channel from outside would stop virtual time
 		s := newServer(t, f, change)
-		p := &pipes{memnet.NewPipes()}
+		p := &pipes{mempipe.NewPipes()}
 		done := make(chan error, 1)
 		go func() { done <- s.Serve(p) }()
 		run(t, p, s)

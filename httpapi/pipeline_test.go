@@ -21,7 +21,7 @@ import (
 
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/pipeline"
-	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/mempipe"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -297,7 +297,7 @@ func TestPipelinesPassProxiesOnlyIfAllowed(t *testing.T) {
 		inBubble(t, newReplica(t), func(config *Config) { config.Pipelines = c.mode }, func(t *testing.T, node *pipes, _ *Server) {
 			entry := node
 			if c.proxied {
-				entry = &pipes{memnet.NewPipes()}
+				entry = &pipes{mempipe.NewPipes()}
 				forwarder := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "x"})
 				forwarder.Transport = &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 					return node.Dial(), nil

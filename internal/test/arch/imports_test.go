@@ -91,10 +91,20 @@ func TestLibrariesAreConfined(t *testing.T) {
 	}
 }
 
+// thirdParty makes "go list" print the module of each package that is neither ours nor standard.
+const thirdParty = "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}"
+
 // Applications link these two packages, and should get no other dependencies with them.
 func TestClientNeedsOnlyTheStandardLibrary(t *testing.T) {
-	const thirdParty = "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}"
 	assert.Empty(t, string(goList(t, "-deps", "-f", thirdParty, "./client", "./api")))
+}
+
+// An application's "go mod tidy" also downloads the test dependencies of each package that it links.
+func TestClientTestsNeedOnlyTestLibraries(t *testing.T) {
+	linked := goList(t, "-deps", "-f", "{{if .Module}}{{.ImportPath}}{{end}}", "./client", "./api")
+	args := append([]string{"-deps", "-test", "-f", thirdParty}, strings.Fields(string(linked))...)
+	allowed := []string{"github.com/stretchr/testify", "go.yaml.in/yaml/v3", "pgregory.net/rapid"}
+	assert.Subset(t, allowed, strings.Fields(string(goList(t, args...))), "tests that need the server belong in internal/test/goclient")
 }
 
 // goleveldb stays at the commit of 2021-08-19. The later ones, up to the last of 2022-07-21, keep a

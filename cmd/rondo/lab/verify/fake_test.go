@@ -23,7 +23,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/pipeline"
-	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/mempipe"
 )
 
 // fake is an in-process cluster of three nodes with N=3 and no network. Tests can enable bugs in
@@ -45,7 +45,7 @@ type fake struct {
 	down      [3]bool
 	servers   [3]*http.Server
 	requests  sync.WaitGroup
-	pipes     [3]*memnet.Pipes
+	pipes     [3]*mempipe.Pipes
 }
 
 // hint is a write that a fallback replica stores for an owner.
@@ -154,7 +154,7 @@ func newFake(t *testing.T, bug string) *fake {
 	}
 	for i := range f.replicas {
 		f.replicas[i] = map[string]object{}
-		f.pipes[i] = memnet.NewPipes()
+		f.pipes[i] = mempipe.NewPipes()
 		f.servers[i] = &http.Server{
 			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				f.requests.Add(1)

@@ -1,12 +1,14 @@
-package memnet
+// Package mempipe provides a listener in memory. Unlike memnet, it needs only the standard library, so
+// the tests of package client may import it.
+package mempipe
 
 import (
 	"net"
 	"sync"
 )
 
-// Pipes is a fault-free listener for a single server, whose clients connect with Dial. It does not
-// need a Network. It is safe for concurrent use.
+// Pipes is a fault-free listener for a single server, whose clients connect with Dial. It is safe for
+// concurrent use.
 type Pipes struct {
 	waiting chan net.Conn
 	closed  chan struct{}

@@ -1,4 +1,4 @@
-package client_test
+package goclient
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"github.com/rondodb/rondo/client"
 )
 
-// replaceable is a bucket on the node of the examples that a test drops and creates again.
+// replaceable is a bucket on the shared node that a test drops and creates again.
 type replaceable struct {
 	*client.Client
 	t    *testing.T
