@@ -18,8 +18,8 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
-// I1: an operator without root sets up three hosts, upgrades them, and gets through every outage
-// of the runbook, with only the commands in the documentation.
+// I1: an operator without root sets up three hosts, follows the runbook, and gets through every
+// outage, with only the commands in the documentation.
 func TestOneNodePerHost(t *testing.T) {
 	t.Parallel()
 	d := newDrill(t, "deploy/host")
@@ -27,14 +27,23 @@ func TestOneNodePerHost(t *testing.T) {
 	c := &threeHosts{drill: d, page: page}
 	c.serveS3(t)
 	c.setUp(t)
-	c.blockUDP(t, func() { c.addApplication(t) })
+	c.blockUDP(t, func() {
+		c.addApplication(t)
+		c.beginRunbook(t)
+	})
 	d.startWriters(t, "10.0.0.1:7070", "10.0.0.2:7070", "10.0.0.3:7070", "10.0.0.4:7070")
+	c.addAndRemoveNode(t)
+	d.routine.follow(t, "Back up", d.nodes["n1"].run)
 	c.upgrade(t)
+	d.routine.follow(t, "Drop a bucket and restore it", d.nodes["n1"].run)
+	d.routine.follow(t, "Export and import a bucket", d.nodes["n1"].run)
+	d.routine.follow(t, "Repair and inspect replicas", d.nodes["n1"].run)
 
 	d.oneNodeDown(t, func() { c.runApplication(t) })
 	c.powerCut(t)
 	d.twoNodesDown(t)
 	d.diskFull(t, "the disk of n2 is full")
+	c.checkMonitoring(t)
 
 	printDetail(t, "A host is lost")
 	d.nodes["n3"].powerOff(t)
@@ -57,7 +66,9 @@ func TestOneNodePerHost(t *testing.T) {
 		}
 		c.formCluster(t)
 	})
+	d.routine.follow(t, "Delete the cluster", d.nodes["n1"].run)
 
+	assert.Empty(t, d.routine.unused(), "commands that this test does not run")
 	assert.Empty(t, page.unused(), "commands that this test does not run")
 	assert.Empty(t, d.outages.unused(), "commands that this test does not run")
 }
@@ -67,6 +78,7 @@ func TestOutagesOnOneMachine(t *testing.T) {
 	effort.Require(t, effort.Nightly)
 	t.Parallel()
 	d := newDrill(t, "deploy")
+	page := oneMachineGuide(t)
 	haproxy := d.engine.imageOf(t, "haproxy", "-W", "-db", "-f", "/usr/local/etc/haproxy/haproxy.cfg")
 	newMachine := func() *member {
 		h := d.newHost(t, 1)
@@ -78,10 +90,9 @@ func TestOutagesOnOneMachine(t *testing.T) {
 	}
 	n1 := newMachine()
 	n1.addSettings(t, "RONDO_LB_ADDRESS=0.0.0.0", "RONDO_HTTP_NAMES=10.0.0.1", distantBackupTime())
-	n1.run(t, d.routine.section(t, "Start a secured cluster"))
-	d.login = d.routine.section(t, "Log in")
+	n1.run(t, page.section(t, "Start a secured cluster"))
+	d.login = page.section(t, "Log in")
 	n1.run(t, d.routine.section(t, "Add a user"))
-	d.shopPassword = n1.run(t, "jq -r .password .secrets/shop.json")
 	d.startWriters(t, "10.0.0.1:7060")
 
 	d.oneNodeDown(t, func() {})
@@ -92,10 +103,10 @@ func TestOutagesOnOneMachine(t *testing.T) {
 	d.twoVolumesLost(t, func() { d.nodes["n3"].kill(t) }, func() { d.emptyVolume(t, "n3") })
 	d.passwordLost(t)
 	d.everythingLost(t, func() {
-		n1.run(t, d.routine.section(t, "Copy the backups off the machine"))
+		n1.run(t, page.section(t, "Copy the backups off the machine"))
 		n1.powerOff(t)
-		newMachine().run(t, "cp "+n1.home+"/rondo-*.tar ~\n"+d.routine.section(t, "Copy the backups to a new machine"))
-		d.nodes["n1"].run(t, d.routine.block(t, "Restore the whole cluster", 0))
+		newMachine().run(t, "cp "+n1.home+"/rondo-*.tar ~\n"+page.section(t, "Copy the backups to a new machine"))
+		d.nodes["n1"].run(t, page.section(t, "Form the cluster again"))
 	})
 }
 
@@ -139,6 +150,7 @@ func (c *threeHosts) setUp(t *testing.T) {
 	c.start(t, "n1", n1.address())
 	c.startOnNewHost(t, "n2", 2)
 	c.startOnNewHost(t, "n3", 3)
+	c.checkStartKeepsEdits(t)
 	c.formCluster(t)
 
 	c.login = c.page.section(t, "Log in")
@@ -158,6 +170,13 @@ func (c *threeHosts) checkMistakes(t *testing.T) {
 	assert.Contains(t, n1.run(t, "! RONDO_ADVERTISE=10.0.0.1"+serve), "chmod -R a+rX")
 	n1.run(t, "chmod -R a+rX .secrets/nodes")
 	assert.Contains(t, n1.run(t, "! RONDO_ADVERTISE=10.0.0.2"+serve), "this machine does not have that address")
+}
+
+func (c *threeHosts) checkStartKeepsEdits(t *testing.T) {
+	n2 := c.nodes["n2"]
+	edited := n2.run(t, "echo '# edited' >> .env; cat .env")
+	c.start(t, "n2", "10.0.0.9")
+	require.Equal(t, edited, n2.run(t, "cat .env"))
 }
 
 // blockUDP calls meanwhile while a firewall lacks the rule for UDP, and checks that health says so.
@@ -208,12 +227,53 @@ func (c *threeHosts) addApplication(t *testing.T) {
 	c.loadImage(t, n1.host, c.engine.imageOf(t, "curl"), "curlimages/curl")
 	n1.run(t, c.page.block(t, "Run an application beside it", 0))
 	n1.run(t, "cat > ~/shop/compose.yaml <<'END'\n"+c.page.block(t, "Run an application beside it", 1)+"END")
-	c.shopPassword = n1.run(t, "cut -d ' ' -f 3 ~/shop/authorization")
 	c.runApplication(t)
 }
 
 func (c *threeHosts) runApplication(t *testing.T) {
 	require.Contains(t, c.nodes["n1"].run(t, c.page.block(t, "Run an application beside it", 2)), `"key":"alice"`)
+}
+
+// beginRunbook follows the runbook until monitoring runs.
+func (c *threeHosts) beginRunbook(t *testing.T) {
+	n1 := c.nodes["n1"]
+	require.Equal(t, c.login, c.routine.section(t, "Log in"))
+	c.routine.follow(t, "Check the cluster", n1.run)
+	c.routine.follow(t, "Add a user", n1.run)
+	c.routine.follow(t, "Add a user", n1.run) // must keep the password
+	c.routine.follow(t, "Change a bucket setting", n1.run)
+
+	prometheus := c.engine.imageOf(t, "prometheus", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus")
+	const images = "docker compose -f monitoring.yaml --profile monitoring config --images "
+	c.loadImage(t, n1.host, prometheus, n1.run(t, images+"prometheus"))
+	c.loadImage(t, n1.host, c.engine.imageOf(t, "sleep", "infinity"), n1.run(t, images+"grafana")) // Debian has no Grafana
+	c.routine.follow(t, "Start monitoring", n1.run)
+}
+
+// addAndRemoveNode also checks that Prometheus follows the members.
+func (c *threeHosts) addAndRemoveNode(t *testing.T) {
+	n1 := c.nodes["n1"]
+	updateTargets := func(count string) {
+		n1.run(t, "docker kill rondo-monitoring-grafana-1") // sleep would ignore SIGTERM
+		c.routine.follow(t, "Start monitoring", n1.run)
+		require.Equal(t, count, n1.run(t, "jq '.[0].targets | length' .secrets/targets.json"))
+	}
+	c.startOnNewHost(t, "n4", 4)
+	n4 := c.nodes["n4"]
+	c.routine.follow(t, "Add a node", n4.run)
+	updateTargets("4")
+	c.routine.follow(t, "Remove a node", n4.run)
+	n4.powerOff(t)
+	delete(c.nodes, "n4")
+	updateTargets("3")
+}
+
+// checkMonitoring checks that Prometheus has the alerts, and scrapes every node.
+func (c *threeHosts) checkMonitoring(t *testing.T) {
+	const get = "curl -fsS http://127.0.0.1:9090/api/v1/"
+	n1 := c.nodes["n1"]
+	n1.waitForOutput(t, get+"targets | jq -c '[.data.activeTargets[].health]'", `^\["up","up","up"\]$`)
+	assert.Contains(t, n1.run(t, get+"rules"), "RondoNodeDown")
 }
 
 // upgrade checks that only the node that is being restarted fails requests.
@@ -223,8 +283,10 @@ func (c *threeHosts) upgrade(t *testing.T) {
 		n := c.nodes[name]
 		began := time.Now()
 		newImage := n.run(t, "docker commit $(docker create rondo) rondo:latest")
-		require.Contains(t, n.run(t, c.page.section(t, "Upgrade or change a setting")), `"version"`)
+		require.Contains(t, n.run(t, c.routine.section(t, "Upgrade or change a setting")), `"version"`)
 		require.Equal(t, newImage, n.run(t, "docker inspect -f '{{.Image}}' rondo-node-1"))
+		n.run(t, c.routine.block(t, "Upgrade or change a setting", 0))
+		assert.NotEqual(t, n.run(t, "cat .env"), n.run(t, "cat .env.bak"), "a second run must keep the previous image")
 		for _, other := range c.nodes {
 			if other != n {
 				require.NoError(t, c.writes.failuresSince(began, other.address()+":7070"), "during the upgrade of %s", name)

@@ -26,29 +26,27 @@ import (
 
 var founders = []string{"n1", "n2", "n3"}
 
-// drill takes a cluster through the outages in the runbook's second half.
+// drill takes a cluster through the procedures of outages.md.
 type drill struct {
 	engine    *engine // the real one, which only builds images
 	site      *site
 	directory string // of the Compose file, in the bundle
-	routine   *guide // the runbook's first half
-	outages   *guide // and its second
+	routine   *guide // runbook.md
+	outages   *guide // outages.md
 	nodes     map[string]*member
 	login     string // precedes every script
 
-	shopPassword string
-	shop         *shop // reads from n1
-	writes       writeLog
+	shop   *shop // reads from n1
+	writes writeLog
 }
 
 func newDrill(t *testing.T, directory string) *drill {
-	routine, outages, _ := strings.Cut(read(t, guides+"runbook.md"), outagesHeading)
 	return &drill{
 		engine:    newEngine(t),
 		site:      newSite(t),
 		directory: directory,
-		routine:   newGuide(routine),
-		outages:   newGuide(outagesHeading + outages),
+		routine:   newGuide(read(t, guides+"runbook.md")),
+		outages:   newGuide(read(t, guides+"outages.md")),
 		nodes:     map[string]*member{},
 	}
 }
@@ -65,7 +63,7 @@ func (d *drill) newHost(t *testing.T, number int) *host {
 	})
 	d.loadImage(t, h, sharedImage(t), "rondo:latest")
 	const unpack = `mkdir "$1"
-		cp -R --parents compose.yaml compose host/compose.yaml host/defaults.env "$1"
+		cp -R --parents compose.yaml compose prometheus grafana host/compose.yaml host/defaults.env host/monitoring.yaml host/prometheus.yml "$1"
 		chown -R "$2" "$1"`
 	d.engine.run(t, "sh", "-ec", unpack, "sh", h.home+"/deploy", operatorID)
 	return h
@@ -178,16 +176,14 @@ func (d *drill) everythingLost(t *testing.T, replaceHosts func()) {
 	require.Contains(t, d.nodes["n1"].run(t, "api '/v1/backups?wait=2m' -X POST"), `"state":"succeeded"`)
 	replaceHosts()
 	d.writes.allowLoss(backedUp, time.Now())
-	const restore = "Restore the whole cluster"
-	out := d.nodes["n1"].run(t, d.routine.block(t, restore, 1)+d.routine.block(t, restore, 2))
-	require.Regexp(t, `(?s)"state":"succeeded".*\["tea"\].*"state":"succeeded"`, out)
+	d.outages.follow(t, "Restore the whole cluster", d.nodes["n1"].run)
 	d.checkRecovered(t)
 }
 
-// waitForHealth waits until the runbook's health check, on the host of a node, matches a pattern.
+// waitForHealth waits until the page's health check, on the host of a node, matches a pattern.
 func (d *drill) waitForHealth(t *testing.T, name, pattern string) {
 	t.Helper()
-	d.nodes[name].waitForOutput(t, d.outages.section(t, "Something is broken"), pattern)
+	d.nodes[name].waitForOutput(t, d.outages.section(t, "Find out what is broken"), pattern)
 }
 
 func (d *drill) waitUntilHealthy(t *testing.T) {
@@ -224,13 +220,14 @@ func (d *drill) startWriters(t *testing.T, addresses ...string) {
 		TLSClientConfig:   &tls.Config{RootCAs: roots},
 		DisableKeepAlives: true,
 	}
+	password := d.nodes["n1"].run(t, "cat .secrets/checkout-password")
 	client := &http.Client{Transport: transport, Timeout: time.Minute}
-	d.shop = &shop{client: client, url: "https://" + addresses[0], password: d.shopPassword}
+	d.shop = &shop{client: client, url: "https://" + addresses[0], password: password}
 
 	var writers sync.WaitGroup
 	t.Cleanup(writers.Wait)
 	for i, address := range addresses {
-		writer := &shop{client: client, url: "https://" + address, password: d.shopPassword}
+		writer := &shop{client: client, url: "https://" + address, password: password}
 		writers.Go(func() {
 			pace := time.Tick(200 * time.Millisecond)
 			for number := i; t.Context().Err() == nil; number += len(addresses) {
@@ -348,57 +345,4 @@ func (l *writeLog) waitForMore(t *testing.T) {
 		got := len(l.mustSurvive())
 		return poll.Expect(got >= want, "got %d writes, want %d", got, want)
 	})
-}
-
-// guide has the code blocks of a page, and remembers which of them a test has used.
-type guide struct {
-	blocks map[string][]string // by heading
-	used   map[string]bool     // by the block's text
-}
-
-var headingOrBlock = regexp.MustCompile("(?ms)^##+ (.*?)$|^```(?:sh|yaml)\n(.*?)^```$")
-
-func newGuide(text string) *guide {
-	g := &guide{blocks: map[string][]string{}, used: map[string]bool{}}
-	heading := ""
-	for _, match := range headingOrBlock.FindAllStringSubmatch(text, -1) {
-		if match[1] != "" {
-			heading = match[1]
-			continue
-		}
-		g.blocks[heading] = append(g.blocks[heading], match[2])
-	}
-	return g
-}
-
-// block returns one of the blocks under a heading, counted from 0.
-func (g *guide) block(t *testing.T, heading string, index int) string {
-	t.Helper()
-	require.Less(t, index, len(g.blocks[heading]), "blocks under %q", heading)
-	text := g.blocks[heading][index]
-	g.used[text] = true
-	return text
-}
-
-// section returns all blocks under a heading.
-func (g *guide) section(t *testing.T, heading string) string {
-	t.Helper()
-	require.NotEmpty(t, g.blocks[heading], "blocks under %q", heading)
-	script := ""
-	for i := range g.blocks[heading] {
-		script += g.block(t, heading, i)
-	}
-	return script
-}
-
-func (g *guide) unused() []string {
-	var unused []string
-	for _, blocks := range g.blocks {
-		for _, text := range blocks {
-			if !g.used[text] {
-				unused = append(unused, text)
-			}
-		}
-	}
-	return unused
 }

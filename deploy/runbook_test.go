@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -29,27 +30,31 @@ import (
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
-// F28: every command of the runbook works as written. A client behind the load balancer, which never
-// retries, sees no failure and loses no write. The operator is not root, and has umask 077.
+// F28: the commands for one machine, and the runbook's requests, work as written. A client behind the
+// load balancer, which never retries, sees no failure and loses no write. The operator is not root, and
+// has umask 077.
 func TestRunbook(t *testing.T) {
 	t.Parallel()
 	r := newRunbook(t)
+	page := oneMachineGuide(t)
+	routine := newGuide(read(t, guides+"runbook.md"))
+	outages := newGuide(read(t, guides+"outages.md"))
 
-	r.follow(t, "Start a secured cluster")
+	page.follow(t, "Start a secured cluster", r.shell)
 	assert.NotContains(t, r.shell(t, printEnvironments), "RONDO_FOUNDERS=n")
 	assert.NotRegexp(t, "level=ERROR|did you mean|world-readable", r.shell(t, "docker compose logs"))
 	assert.Equal(t, "401", r.shell(t, "curl -s --cacert .secrets/ca.pem -o /dev/null -w '%{http_code}' https://localhost:7060/v1/cluster"))
-	r.login = r.follow(t, "Log in")
-	r.follow(t, "Check the cluster")
-	r.follow(t, "Add a user")
+	r.login = page.section(t, "Log in")
+	routine.follow(t, "Check the cluster", r.shell)
+	routine.follow(t, "Add a user", r.shell)
 
 	shop := r.newShop(t)
 	stopWriting := shop.startWriting(t)
-	r.follow(t, "Change a bucket setting")
+	routine.follow(t, "Change a bucket setting", r.shell)
 	started := r.startTimes(t, "n1 n2 n3")
-	r.follow(t, "Start monitoring")
-	r.follow(t, "Grow to five nodes")
-	r.follow(t, "Back up")
+	page.follow(t, "Start monitoring", r.shell)
+	page.follow(t, "Grow to five nodes", r.shell)
+	routine.follow(t, "Back up", r.shell)
 	r.shell(t, "echo RONDO_SLOW=invalid >> .env")
 	assert.Contains(t, r.shell(t, "! sh compose-upgrade.sh --settings 2>&1"), "does not run with these settings")
 	r.shell(t, "sed -i /^RONDO_SLOW=/d .env")
@@ -58,7 +63,7 @@ func TestRunbook(t *testing.T) {
 	r.shell(t, "! sh compose-upgrade.sh rondo-test:missing")
 	require.Equal(t, started, r.startTimes(t, "n1 n2 n3"), "new profiles and refused upgrades must restart no node")
 
-	// The upgrade leaves n1 down, because its port is taken. The runbook's command must then finish it.
+	// The upgrade leaves n1 down, because its port is taken. The page's command must then finish it.
 	started = r.startTimes(t, "n2 n3 n4 n5")
 	assert.Contains(t, r.shell(t, "! RONDO_PORT_1=$RONDO_PORT_LB sh compose-upgrade.sh rondo:0.1.1 2>&1"), "n1 did not become ready")
 	assert.Contains(t, r.shell(t, "! docker compose up -d 2>&1"), "UNFINISHED UPGRADE")
@@ -66,35 +71,43 @@ func TestRunbook(t *testing.T) {
 
 	const five = "n1 n2 n3 n4 n5"
 	started = r.startTimes(t, "prometheus")
-	r.follow(t, "Upgrade")
+	r.shell(t, "docker tag rondo:0.1.1 rondo:latest")
+	page.follow(t, "Upgrade or change a setting", r.shell)
 	assert.NotEqual(t, started, r.startTimes(t, "prometheus"), "Prometheus must load the new alerts")
-	images := r.shell(t, "docker inspect -f '{{.Config.Image}}' $(docker compose ps -q "+five+")")
-	assert.Equal(t, slices.Repeat([]string{r.newImage}, 5), strings.Fields(images))
+	images := r.shell(t, "docker inspect -f '{{.Image}}' $(docker compose ps -q "+five+")")
+	assert.Equal(t, slices.Repeat([]string{r.newImageID}, 5), strings.Fields(images))
 	started = r.startTimes(t, five)
 	r.shell(t, "docker compose up -d; COMPOSE_PROFILES= docker compose up -d")
 	require.Equal(t, started, r.startTimes(t, five), "up must restart no node, with or without the profiles")
 
-	r.follow(t, "Replace a node")
-	r.follow(t, "Drop a bucket and restore it")
-	r.follow(t, "Export and import a bucket")
-	r.follow(t, "Repair and inspect replicas")
+	page.follow(t, "Replace a node", r.shell)
+	routine.follow(t, "Drop a bucket and restore it", r.shell)
+	routine.follow(t, "Export and import a bucket", r.shell)
+	routine.follow(t, "Repair and inspect replicas", r.shell)
 	r.waitForScrapes(t, 5)
-	r.follow(t, "Shrink to three nodes")
+	page.follow(t, "Shrink to three nodes", r.shell)
 	orders := stopWriting()
 	t.Logf("%d writes were acknowledged", len(orders))
 	require.NotEmpty(t, orders)
 	shop.checkOrders(t, orders)
 
 	r.checkNewBundle(t)
-	r.follow(t, "Copy the backups off the machine")
-	r.follow(t, "Delete the cluster")
+	page.follow(t, "Copy the backups off the machine", r.shell)
+	page.follow(t, "Delete the cluster", r.shell)
 	assert.Empty(t, r.run(t, "docker", "volume", "ls", "-q", "--filter", "label=com.docker.compose.project="+r.name))
 	r.shell(t, "docker volume rm rondo_backups; rm -r .env .secrets") // fails unless "down -v" has kept the volume
-	r.follow(t, "Copy the backups to a new machine")
-	r.follow(t, "Restore the whole cluster")
+	page.follow(t, "Copy the backups to a new machine", r.shell)
+	page.follow(t, "Form the cluster again", r.shell)
+	outages.follow(t, "Restore the whole cluster", r.shell)
 	assert.NotContains(t, r.shell(t, printEnvironments), "RONDO_FOUNDERS=n")
 	shop.checkOrders(t, orders) // with the CA and the password of the old cluster
-	assert.Empty(t, r.sections, "sections that this test does not run")
+	assert.Empty(t, page.unused(), "commands that this test does not run")
+}
+
+// oneMachineGuide returns the steps of the secured cluster on one machine.
+func oneMachineGuide(t *testing.T) *guide {
+	steps := regexp.MustCompile(`(?s)\n## Start a secured cluster\n.*\n## Settings\n`)
+	return newGuide(steps.FindString(read(t, guides+"docker-compose.md")))
 }
 
 // checkNewBundle moves the running cluster to another copy of the shipped files, with new settings.
@@ -122,10 +135,7 @@ func (r *runbook) checkNewBundle(t *testing.T) {
 // printEnvironments prints the variables with which Docker would restart the containers.
 const printEnvironments = "docker inspect -f '{{.Config.Env}}' $(docker compose ps -q)"
 
-// outagesHeading begins the second half of the runbook, which TestOneNodePerHost runs.
-const outagesHeading = "\n## Something is broken\n"
-
-// runbook runs the sections of the runbook in a copy of this directory.
+// runbook runs the commands for one machine in a copy of this directory.
 type runbook struct {
 	*engine
 	home       string // of the operator
@@ -133,9 +143,8 @@ type runbook struct {
 	asOperator []string          // precedes every command, to give up root
 	name       string            // of the Compose project
 	address    string            // of the load balancer
-	newImage   string            // to upgrade to
+	newImageID string            // to upgrade to
 	adapt      *strings.Replacer // from the names on the page to those of this test
-	sections   []string          // those that have not run yet, each starting with its heading
 	login      string            // precedes every script
 }
 
@@ -147,28 +156,25 @@ func newRunbook(t *testing.T) *runbook {
 	home, err := os.MkdirTemp("", "runbook") // only its owner can enter the parent of t.TempDir
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(home)) })
-	page, _, _ := strings.Cut(read(t, guides+"runbook.md"), outagesHeading)
 	r := &runbook{
-		engine:   e,
-		home:     home,
-		name:     fmt.Sprint("rondo", os.Getpid(), "runbook"),
-		address:  fmt.Sprint("localhost:", ports[0]),
-		sections: strings.Split(page, "\n## ")[1:],
+		engine:  e,
+		home:    home,
+		name:    fmt.Sprint("rondo", os.Getpid(), "runbook"),
+		address: fmt.Sprint("localhost:", ports[0]),
 	}
 	if os.Getuid() == 0 {
 		e.run(t, "chown", "54321:54321", home)
 		docker := e.run(t, "stat", "-L", "-c", "%g", "/var/run/docker.sock")
 		r.asOperator = []string{"setpriv", "--reuid=54321", "--regid=54321", "--groups=" + docker, "env", "HOME=" + home}
 	}
-	r.adapt = strings.NewReplacer("localhost:7060", r.address, "rondo_", r.name+"_", "ghcr.io/rondodb/rondo:", r.name+":", "rondo:", r.name+":", "~/", home+"/")
-	r.newImage = r.name + ":0.1.1"
+	r.adapt = strings.NewReplacer("localhost:7060", r.address, "rondo_", r.name+"_", "rondo:", r.name+":", "~/", home+"/")
 	e.run(t, "docker", "tag", sharedImage(t), r.name+":latest")
 	t.Cleanup(func() {
 		tags := e.run(t, "docker", "images", "--format", "{{.Repository}}:{{.Tag}}", r.name)
 		e.run(t, append([]string{"docker", "rmi"}, strings.Fields(tags)...)...)
 	})
 	container := e.run(t, "docker", "create", sharedImage(t))
-	e.run(t, "docker", "commit", container, r.newImage) // the same program, with another image ID
+	r.newImageID = e.run(t, "docker", "commit", container, r.name+":0.1.1") // the same program, with another image ID
 	e.run(t, "docker", "rm", "-v", container)
 	e.env = slices.Concat(freeNodePorts, []string{
 		"COMPOSE_PROJECT_NAME=" + r.name,
@@ -226,24 +232,6 @@ func (r *runbook) shell(t *testing.T, script string) string {
 	return r.run(t, slices.Concat(r.asOperator, command)...)
 }
 
-// follow runs the next section, which must have this heading, and returns its commands. They must
-// print what the page shows.
-func (r *runbook) follow(t *testing.T, heading string) string {
-	t.Helper()
-	require.NotEmpty(t, r.sections, "the runbook ends before %q", heading)
-	found, text, _ := strings.Cut(r.sections[0], "\n")
-	require.Equal(t, heading, found)
-	r.sections = r.sections[1:]
-
-	blocks, err := examples.Parse(text)
-	require.NoError(t, err, heading)
-	section := examples.Join(blocks)
-	require.NotEmpty(t, section.Commands, heading)
-	printDetail(t, heading)
-	require.NoError(t, section.CheckOutput(r.shell(t, section.Commands)), heading)
-	return section.Commands
-}
-
 // startTimes returns the names and start times of the services' running containers.
 func (r *runbook) startTimes(t *testing.T, services string) string {
 	t.Helper()
@@ -267,7 +255,7 @@ func (r *runbook) waitForScrapes(t *testing.T, nodes int) {
 	assert.Contains(t, rules, "RondoNodeDown")
 }
 
-// shop is the runbook's user. It knows only the load balancer.
+// shop is an application with the runbook's user. It knows only one address.
 type shop struct {
 	client   *http.Client
 	url      string
@@ -276,8 +264,6 @@ type shop struct {
 
 func (r *runbook) newShop(t *testing.T) *shop {
 	t.Helper()
-	var user struct{ Password string }
-	require.NoError(t, json.Unmarshal([]byte(read(t, filepath.Join(r.dir, ".secrets/shop.json"))), &user))
 	roots := x509.NewCertPool()
 	require.True(t, roots.AppendCertsFromPEM([]byte(read(t, filepath.Join(r.dir, ".secrets/ca.pem")))))
 
@@ -286,7 +272,7 @@ func (r *runbook) newShop(t *testing.T) *shop {
 	return &shop{
 		client:   &http.Client{Transport: transport, Timeout: time.Minute},
 		url:      "https://" + r.address,
-		password: user.Password,
+		password: r.shell(t, "cat .secrets/checkout-password"),
 	}
 }
 
@@ -296,7 +282,7 @@ func (s *shop) send(method, path, value string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	req.SetBasicAuth("shop", s.password)
+	req.SetBasicAuth("checkout", s.password)
 	response, err := s.client.Do(req)
 	if err != nil {
 		return "", err
@@ -352,4 +338,69 @@ func (s *shop) checkOrders(t *testing.T, keys []string) {
 	for _, key := range keys {
 		require.Equal(t, key, stored[key], "value of order %s", key)
 	}
+}
+
+// guide has the code blocks of a page, and remembers which of them a test has used.
+type guide struct {
+	blocks map[string][]string // by heading
+	output map[string]string   // that the page shows, by heading
+	used   map[string]bool     // by the block's text
+}
+
+var headingOrBlock = regexp.MustCompile("(?ms)^##+ (.*?)$|^```(sh|yaml|text)\n(.*?)^```$")
+
+func newGuide(text string) *guide {
+	g := &guide{blocks: map[string][]string{}, output: map[string]string{}, used: map[string]bool{}}
+	heading := ""
+	for _, match := range headingOrBlock.FindAllStringSubmatch(text, -1) {
+		switch {
+		case match[1] != "":
+			heading = match[1]
+		case match[2] == "text":
+			g.output[heading] += match[3]
+		default:
+			g.blocks[heading] = append(g.blocks[heading], match[3])
+		}
+	}
+	return g
+}
+
+// block returns one of the blocks under a heading, counted from 0.
+func (g *guide) block(t *testing.T, heading string, index int) string {
+	t.Helper()
+	require.Less(t, index, len(g.blocks[heading]), "blocks under %q", heading)
+	text := g.blocks[heading][index]
+	g.used[text] = true
+	return text
+}
+
+// section returns all blocks under a heading.
+func (g *guide) section(t *testing.T, heading string) string {
+	t.Helper()
+	require.NotEmpty(t, g.blocks[heading], "blocks under %q", heading)
+	script := ""
+	for i := range g.blocks[heading] {
+		script += g.block(t, heading, i)
+	}
+	return script
+}
+
+// follow runs all blocks under a heading in a shell. They must print what the page shows.
+func (g *guide) follow(t *testing.T, heading string, shell func(*testing.T, string) string) {
+	t.Helper()
+	printDetail(t, heading)
+	section := examples.Block{Commands: g.section(t, heading), Output: g.output[heading]}
+	require.NoError(t, section.CheckOutput(shell(t, section.Commands)), heading)
+}
+
+func (g *guide) unused() []string {
+	var unused []string
+	for _, blocks := range g.blocks {
+		for _, text := range blocks {
+			if !g.used[text] {
+				unused = append(unused, text)
+			}
+		}
+	}
+	return unused
 }

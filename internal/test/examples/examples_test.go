@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var pages = []string{"README.md", "docs/tutorial.md", "docs/operations/runbook.md"}
+var pages = []string{"README.md", "docs/tutorial.md", "docs/operations/runbook.md", "docs/operations/outages.md"}
 
 func readBlocks(t *testing.T, page string) []Block {
 	t.Helper()
