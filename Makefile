@@ -61,9 +61,14 @@ docs: ## regenerate the reference pages for commands, settings and metrics, then
 	$(MAKE) site
 
 .PHONY: site
-site: ## build the documentation site in bin/site, and check its links; needs mkdocs-material, python3-markdown-it
-	@command -v $(firstword $(MKDOCS)) > /dev/null || { echo 'mkdocs is missing: run "apt-get install mkdocs-material python3-markdown-it"' >&2; exit 1; }
+site: ## build the documentation site in bin/site, and check its links, diagrams and search; needs the packages in CONTRIBUTING.md
+	@type $(firstword $(MKDOCS)) plantuml dot node > /dev/null || { echo 'run "apt-get install mkdocs-material python3-markdown-it plantuml graphviz fonts-liberation nodejs"' >&2; exit 1; }
 	PYTHONDONTWRITEBYTECODE=1 $(MKDOCS) build --strict --config-file internal/tools/site/mkdocs.yml
+	node internal/tools/site/search_test.mjs
+
+.PHONY: screenshots
+screenshots: ## retake docs/console.png and the other pictures of the console; needs chromium, fonts-inter
+	cd internal/test/browser && $(SYSTEM_TEST) -run '^Test(Play|Console)$$/^(table|siblings)$$' . -docs
 
 .PHONY: manifests
 manifests: ## regenerate the Kubernetes manifests from the Helm chart, and the chart's alerts and README

@@ -25,7 +25,7 @@ jobs:
       - name: Install the tools that build the site
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates git make mkdocs-material python3-markdown-it
+          apt-get install -y --no-install-recommends ca-certificates git make mkdocs-material python3-markdown-it plantuml graphviz fonts-liberation nodejs
       - uses: actions/checkout@v6
         with:
           persist-credentials: false

@@ -137,6 +137,6 @@ func (b *tab) docShot(file string, height int64) {
 	b.until("scrollTo(0, 0), " + nextFrame)
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
 	require.NoError(b.t, err)
-	require.NoError(b.t, os.WriteFile(filepath.Join("docs", "operations", file), picture, 0o644))
+	require.NoError(b.t, os.WriteFile(filepath.Join("docs", file), picture, 0o644))
 	b.look("light", 1280)
 }

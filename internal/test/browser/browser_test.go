@@ -3,7 +3,7 @@
 //
 //	go test .                   # with chromium in PATH
 //	go test . -shots /tmp/shots # and keep screenshots of all pages
-//	go test . -run TestConsole -docs # and replace those in the documentation
+//	go test . -docs             # and replace those in the documentation
 package browser
 
 import (
@@ -36,7 +36,7 @@ var binary string // the program under test
 
 var (
 	shots = flag.String("shots", "", "directory in which to keep screenshots of all pages")
-	docs  = flag.Bool("docs", false, "replace the screenshots of docs/operations/console.md")
+	docs  = flag.Bool("docs", false, "replace the screenshots in docs/")
 
 	// The default is generous, because the machine may be busy.
 	pageTimeout = flag.Duration("page-timeout", 3*time.Minute, "how long to wait for a page to change")

@@ -64,7 +64,7 @@ func testKeyTable(c *console) {
 		}
 	}
 	c.inspect("keys")
-	c.docShot("console-keys.png", 610)
+	c.docShot("operations/console-keys.png", 610)
 	c.press("alice")
 	c.shows("Partition")
 	c.inspect("key")
@@ -379,7 +379,7 @@ func testSiblings(c *console) {
 	if want := `"jam" "ship": "office" "milk" "ship": "home"`; marked != want {
 		c.t.Errorf("the marked lines are %s, want %s", marked, want)
 	}
-	c.docShot("console-siblings.png", 596)
+	c.docShot("operations/console-siblings.png", 596)
 
 	c.press("Combine all")
 	c.shows("The siblings disagree on ship")

@@ -403,8 +403,16 @@ func TestPlay(t *testing.T) {
 		t.Errorf("page check: got %s, want no faults", wrong)
 	}
 	b.press("Restore")
+	if *docs { // let the freeze scroll out of the picture
+		b.until("!document.querySelector('.lanes .silent')")
+	}
 	b.press("Kill")
 	b.shows("killed")
+	if *docs {
+		b.until("document.querySelector('header .health').innerText !== 'Healthy'")
+		b.until("document.querySelectorAll('.lanes .silent').length > 8")
+		b.docShot("console.png", 680)
+	}
 	b.press("Restore")
 	b.until("![...document.querySelectorAll('.lanes li')].some((l) => l.className === 'killed' || l.className === 'frozen')")
 	b.until("!document.querySelector('.lanes .result.bad:last-child')")

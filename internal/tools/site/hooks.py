@@ -197,7 +197,7 @@ def on_page_content(content, page, config, files):
             if attribute:
                 token.attrSet(attribute, site_url(token.attrGet(attribute), page, config, files))
     page.toc = table_of_contents(tokens)
-    return markdown.renderer.render(tokens, markdown.options, {"source_url": repository_url(source, config)})
+    return markdown.renderer.render(tokens, markdown.options, {})
 
 
 def site_url(url, page, config, files):
@@ -248,15 +248,13 @@ def render_heading_close(renderer, tokens, index, options, env):
 
 def render_fence(renderer, tokens, index, options, env):
     language = tokens[index].info.strip()
+    if language == "mermaid":
+        return f'<pre class="diagram">{html.escape(tokens[index].content)}</pre>\n'  # for diagrams.py
     try:
         lexer = get_lexer_by_name(language)
     except ClassNotFound:
         lexer = TextLexer()  # as on GitHub
-    block = pygments.highlight(tokens[index].content, lexer, HtmlFormatter(wrapcode=True))
-    if language == "mermaid":
-        # Debian has no package of Mermaid, and the site loads no scripts from other hosts.
-        return f'{block}<p><a href="{env["source_url"]}">See this diagram drawn on GitHub.</a></p>\n'
-    return block
+    return pygments.highlight(tokens[index].content, lexer, HtmlFormatter(wrapcode=True))
 
 
 markdown = MarkdownIt("commonmark").enable(["table", "strikethrough"])

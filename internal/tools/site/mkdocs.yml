@@ -6,6 +6,7 @@ docs_dir: ../../../docs
 site_dir: ../../../bin/site
 hooks:
   - hooks.py
+  - diagrams.py
 extra_css:
   - site.css
 
