@@ -241,12 +241,21 @@ func TestExamplesHaveNoTrailingComments(t *testing.T) {
 
 var escapeCell = strings.NewReplacer("|", `\|`, "*", `\*`).Replace
 
+// examplesBlock turns the comments of the examples into text, because an interactive zsh would run them.
 func examplesBlock(cmd *cobra.Command) string {
-	block := "```sh\n"
-	for line := range strings.Lines(cmd.Example) {
-		block += strings.TrimPrefix(line, "  ")
+	var blocks []string
+	unindented := strings.ReplaceAll("\n"+cmd.Example, "\n  ", "\n")
+	for i, commands := range strings.Split(unindented, "\n# ") {
+		if i > 0 {
+			comment, rest, _ := strings.Cut(commands, "\n")
+			blocks = append(blocks, strings.ToUpper(comment[:1])+comment[1:]+":\n")
+			commands = rest
+		}
+		if commands != "" {
+			blocks = append(blocks, "```sh\n"+strings.TrimSpace(commands)+"\n```\n")
+		}
 	}
-	return block + "\n```\n"
+	return strings.Join(blocks, "\n")
 }
 
 func settingsPage() string {

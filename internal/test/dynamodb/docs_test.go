@@ -11,6 +11,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/stretchr/testify/assert"
+
+	"github.com/rondodb/rondo/internal/test/examples"
 )
 
 const (
@@ -31,7 +33,7 @@ func readPage(t *testing.T, page string) string {
 	t.Helper()
 	content, err := os.ReadFile(page)
 	check(t, err)
-	return string(content)
+	return examples.InlineOutput(string(content))
 }
 
 // section returns the text between a heading of the second level and the next one.

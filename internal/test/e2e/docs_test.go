@@ -21,6 +21,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	libraries "github.com/rondodb/rondo/internal/test/clients"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/examples"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -29,7 +30,7 @@ func after(t testing.TB, page, line string) string {
 	t.Helper()
 	b, err := os.ReadFile(page)
 	require.NoError(t, err)
-	_, text, found := strings.Cut(string(b), line+"\n")
+	_, text, found := strings.Cut(examples.InlineOutput(string(b)), line+"\n")
 	if !found {
 		t.Fatalf("%s has no line %q", page, line)
 	}
@@ -205,7 +206,7 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 		}
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
-		for section := range strings.SplitSeq(string(text), "\n## ") {
+		for section := range strings.SplitSeq(examples.InlineOutput(string(text)), "\n## ") {
 			fences := strings.Count(section, "\n```")
 			title, _, _ := strings.Cut(section, "\n")
 			if fences == 0 || title == partitionRecipe {
@@ -274,9 +275,7 @@ func TestPartitionedCart(t *testing.T) {
 
 	excerpt := code(after(t, "../../../docs/design/dynamo.md", "## Always writable"), "sh")
 	for line := range strings.Lines(excerpt) {
-		if !strings.HasPrefix(line, "#") {
-			assert.Contains(t, script, line)
-		}
+		assert.Contains(t, script, line)
 	}
 }
 
@@ -350,7 +349,7 @@ echo '{}' > package.json
 rm -r ../rondo ../cache node_modules
 npm ci
 node --input-type=module -e 'import { VERSION } from "rondodb"; console.log("version", VERSION)'`,
-		filepath.Dir(tsc), code(after(t, guides+"typescript-client.md", "## Installation"), ""))
+		filepath.Dir(tsc), code(after(t, guides+"typescript-client.md", "## Installation"), "sh"))
 	cmd := exec.CommandContext(t.Context(), "bash", "-euc", script)
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()

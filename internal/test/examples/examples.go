@@ -9,6 +9,7 @@ package examples
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -90,4 +91,20 @@ func (b Block) CheckOutput(printed string) error {
 		rest = after
 	}
 	return nil
+}
+
+var markedOutput = regexp.MustCompile("```\n\n```text\n((?:→ .*\n)+)```\n(\n```sh\n)?")
+
+// InlineOutput turns the output blocks of a guide, whose lines begin with "→", into comments in the
+// shell block before them, as the examples in other languages have. Shell blocks that only such output
+// separates become one.
+func InlineOutput(markdown string) string {
+	return markedOutput.ReplaceAllStringFunc(markdown, func(text string) string {
+		match := markedOutput.FindStringSubmatch(text)
+		comments := strings.ReplaceAll(match[1], "→", "# →")
+		if match[2] != "" {
+			return comments
+		}
+		return comments + "```\n"
+	})
 }

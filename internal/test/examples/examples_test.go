@@ -1,7 +1,9 @@
 package examples
 
 import (
+	"io/fs"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -29,12 +31,38 @@ func TestPagesHaveOnlyBlocksThatTestsRun(t *testing.T) {
 	}
 }
 
-func TestPagesHaveNoComments(t *testing.T) {
-	for _, page := range pages {
-		for _, block := range readBlocks(t, page) {
-			assert.NotContains(t, block.Commands, "#", "%s: an interactive zsh has no comments", page)
+var shellBlock = regexp.MustCompile("(?ms)^ *```(?:sh|bash|shell)\n(.*?)^ *```$")
+
+// commandsByPage returns the shell blocks of every Markdown file that has any, as one script.
+func commandsByPage(t *testing.T) map[string]string {
+	t.Helper()
+	tree := os.DirFS("../../..")
+	commands := map[string]string{}
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "client/*/*.md", "deploy/*.md", "deploy/*/*/*.md"} {
+		names, err := fs.Glob(tree, pattern)
+		require.NoError(t, err)
+		for _, name := range names {
+			text, err := fs.ReadFile(tree, name)
+			require.NoError(t, err)
+			for _, block := range shellBlock.FindAllStringSubmatch(string(text), -1) {
+				commands[name] += block[1]
+			}
 		}
 	}
+	require.Greater(t, len(commands), 50, "pages with shell blocks")
+	return commands
+}
+
+func TestPagesHaveNoComments(t *testing.T) {
+	comment := regexp.MustCompile(`(^|\s)#.*`)
+	for page, commands := range commandsByPage(t) {
+		assert.Empty(t, comment.FindAllString(commands, -1), "%s: an interactive zsh has no comments", page)
+	}
+}
+
+func TestInlineOutput(t *testing.T) {
+	page := "```sh\na\n```\n\n```text\n→ 1\n→ 2\n```\n\n```sh\nb\n```\n\n```text\n→ 3\n```\n"
+	assert.Equal(t, "```sh\na\n# → 1\n# → 2\nb\n# → 3\n```\n", InlineOutput(page))
 }
 
 // parse is Parse for a text with ~~~ as its fences, because a raw string cannot contain backquotes.

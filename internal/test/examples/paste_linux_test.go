@@ -20,12 +20,15 @@ import (
 // The other tests run the blocks as bash scripts. Pasted into an interactive bash or zsh, a page must
 // call the same programs with the same arguments, and leave the shell open.
 func TestPagesCanBePasted(t *testing.T) {
-	for _, page := range pages {
-		commands := Join(readBlocks(t, page)).Commands
-		want := callsOfScript(t, commands)
-		assert.Contains(t, want, lastCall, "%s closes the shell", page)
-		assert.Equal(t, want, callsWhenPasted(t, interactiveBash, commands), "%s in bash", page)
-		assert.Equal(t, want, callsWhenPasted(t, interactiveZsh, commands), "%s in zsh", page)
+	scripts := commandsByPage(t)
+	delete(scripts, "docs/guides/testing.md") // its block is a file to save
+	for page, commands := range scripts {
+		t.Run(page, func(t *testing.T) {
+			want := callsOfScript(t, commands)
+			assert.Contains(t, want, lastCall, "the page closes the shell")
+			assert.Equal(t, want, callsWhenPasted(t, interactiveBash, commands), "in bash")
+			assert.Equal(t, want, callsWhenPasted(t, interactiveZsh, commands), "in zsh")
+		})
 	}
 }
 
@@ -60,6 +63,8 @@ var (
 
 // prologue replaces every program by a function that records its arguments and succeeds. The function
 // prints two words, so that word splitting shows, and it reads its input where the real program does.
+// Where a page calculates with the output or waits for a failure, it gets that instead. The ssh of
+// the rolling restart is the last command of its block, so there is nothing for it to read.
 // The hook for unknown commands needs bash 4, which macOS lacks.
 const prologue = `PATH=/nonexistent
 service=n2
@@ -67,10 +72,16 @@ record() {
   call=$(printf '<%s>' "$@")
   printf '%s\n' "$call" >> "$HOME/calls"
   case "$*" in
+    "ssh n"?" systemctl restart rondo") ;;
     "docker compose exec "* | "docker compose run "* | "ssh "*) while read -r line; do :; done ;;
+    "date +%s" | 'sed -n s/.*"version"'*) echo 1; return ;;
+    "grep different cluster secrets") return 1 ;;
   esac
   echo two words
 }
+cd() { record cd "$@"; }
+./reload() { record reload "$@"; }
+kill() { record kill "$@"; }
 command_not_found_handle() { record "$@"; }
 command_not_found_handler() { record "$@"; }
 `
@@ -102,7 +113,9 @@ func recordCalls(t *testing.T, shell []string, input string) (calls []string, st
 		effort.Missing(t, shell[0]+" is not installed")
 	}
 	home := t.TempDir()
-	require.NoError(t, os.MkdirAll(filepath.Join(home, ".secrets/nodes"), 0o700))
+	for _, name := range []string{".secrets/nodes", "access", "shop"} {
+		require.NoError(t, os.MkdirAll(filepath.Join(home, name), 0o700))
+	}
 	for _, name := range []string{"calls", "carts.ndjson"} {
 		require.NoError(t, os.WriteFile(filepath.Join(home, name), nil, 0o600))
 	}
