@@ -39,7 +39,7 @@ const putExamples = `  rondo put carts alice '{"items":["tea"]}'
   rondo put carts alice '{}' --w all --dw all --receipt
   rondo put sessions 7f3a @session.json --ttl 30m
   rondo put carts alice '{}' --sloppy --receipt
-  revision=$(rondo put locks report "$HOSTNAME" --if-absent --ttl 30s -o raw) && make report`
+  revision=$(rondo put locks report "$(hostname)" --if-absent --ttl 30s -o raw) && make report`
 
 func newPutCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
