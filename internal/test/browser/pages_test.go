@@ -411,7 +411,7 @@ func TestPlay(t *testing.T) {
 	if *docs {
 		b.until("document.querySelector('header .health').innerText !== 'Healthy'")
 		b.until("document.querySelectorAll('.lanes .silent').length > 8")
-		b.docShot("console.png", 680)
+		b.docShot("console.png", 612)
 	}
 	b.press("Restore")
 	b.until("![...document.querySelectorAll('.lanes li')].some((l) => l.className === 'killed' || l.className === 'frozen')")
