@@ -24,11 +24,14 @@ func (b *builder) writeBundle() error {
 	return b.writeArtifact(baseName+".tar.gz", 0o644, archive)
 }
 
+// bundleRoots are the files and directories from which the bundle is made.
+var bundleRoots = []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "deploy"}
+
 // bundleFiles returns the files of the bundle. They have the same paths as in the source tree, so
 // that the commands in the documentation work in both.
 func bundleFiles(source fs.FS, version string, to destination) ([]archiveEntry, error) {
 	var files []archiveEntry
-	for _, root := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "deploy"} {
+	for _, root := range bundleRoots {
 		found, err := readTree(source, root, belongsInBundle)
 		if err != nil {
 			return nil, err

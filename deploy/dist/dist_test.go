@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -125,8 +126,8 @@ func copySource(to, end string) error {
 		if filepath.Ext(name) == ".go" && filepath.Dir(name) != filepath.Join("cmd", "rondo") {
 			b = append(b, end...)
 		}
-		if name == "CHANGELOG.md" { // as the release checklist says
-			b = bytes.Replace(b, []byte(" (unreleased)\n"), []byte("\n"), 1)
+		if filepath.Ext(name) == ".md" { // a tagged build refuses these notes
+			b = regexp.MustCompile(unreleasedNote.String()+`(.+\n)+\n?`).ReplaceAll(b, nil)
 		}
 		return os.WriteFile(filepath.Join(to, name), b, 0o644)
 	})

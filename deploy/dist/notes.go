@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"io/fs"
+	"path"
 	"regexp"
 	"strings"
 )
@@ -11,11 +13,25 @@ func versionHeading(version string) *regexp.Regexp {
 	return regexp.MustCompile(`(?m)^## ` + regexp.QuoteMeta(version) + `( .*)?$`)
 }
 
-// checkReleased returns an error if the changelog still calls a version unreleased.
-func checkReleased(changelog, version string) error {
-	heading := versionHeading(version).FindString(changelog)
-	if strings.Contains(strings.ToLower(heading), "unreleased") {
-		return fmt.Errorf("CHANGELOG.md still has the heading %q: follow the release checklist in CONTRIBUTING.md, and tag the resulting commit", heading)
+// unreleasedNote matches the start of a paragraph that holds only until the next release.
+var unreleasedNote = regexp.MustCompile(`(?m)^\*\*Unreleased:`)
+
+// checkReleased returns an error that names each Markdown file with an unreleasedNote.
+func checkReleased(source fs.FS) error {
+	var marked []string
+	for _, root := range append([]string{"client"}, bundleRoots...) {
+		pages, err := readTree(source, root, func(name string) bool { return path.Ext(name) == ".md" })
+		if err != nil {
+			return err
+		}
+		for _, page := range pages {
+			if unreleasedNote.Match(page.data) {
+				marked = append(marked, page.name)
+			}
+		}
+	}
+	if len(marked) > 0 {
+		return fmt.Errorf(`notes marked "Unreleased:" remain in %s: follow the release checklist in CONTRIBUTING.md, and tag the resulting commit`, strings.Join(marked, ", "))
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -49,8 +50,15 @@ func TestReleaseNeedsNotes(t *testing.T) {
 	assert.ErrorContains(t, err, "is empty")
 }
 
-func TestTagNeedsAReleasedVersion(t *testing.T) {
-	const changelog = "## 1.2.4 (Unreleased)\n\n## 1.2.3 (2027-01-02)\n\nFixes unreleased locks.\n"
-	assert.ErrorContains(t, checkReleased(changelog, "1.2.4"), `still has the heading "## 1.2.4 (Unreleased)"`)
-	assert.NoError(t, checkReleased(changelog, "1.2.3"))
+func TestTagRefusesUnreleasedNotes(t *testing.T) {
+	const note = "# Title\n\n**Unreleased:** not yet.\n"
+	source := fstest.MapFS{}
+	for _, name := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs/a/b.md", "deploy/c.md", "client/d.md"} {
+		source[name] = &fstest.MapFile{Data: []byte("Fixes unreleased locks, and explains `**Unreleased:**`.\n")}
+	}
+	assert.NoError(t, checkReleased(source))
+
+	source["CHANGELOG.md"].Data = []byte(note)
+	source["docs/a/b.md"].Data = []byte(note)
+	assert.ErrorContains(t, checkReleased(source), "remain in CHANGELOG.md, docs/a/b.md:")
 }

@@ -118,7 +118,7 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string, to 
 		if err := checkGitTag(gitTag, b.fullVersion); err != nil {
 			return err
 		}
-		if err := checkReleased(string(changelog), b.version); err != nil {
+		if err := checkReleased(os.DirFS(b.sourceDir)); err != nil {
 			return err
 		}
 	}
