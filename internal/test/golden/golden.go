@@ -34,12 +34,13 @@ func Releases(t testing.TB) []string {
 	return dirs
 }
 
-// DevelopmentBuilds returns the directories with the data directories and backups of two commits before
+// DevelopmentBuilds returns the directories with the data directories and backups of some commits before
 // the first release, which every release must open. Their interfaces and peer protocols were never released.
 func DevelopmentBuilds(t testing.TB) []string {
 	return []string{
 		filepath.Join(testdata(t), "37241e53"),
 		filepath.Join(testdata(t), "2d072167"),
+		filepath.Join(testdata(t), "500e0a20"),
 	}
 }
 
