@@ -137,7 +137,7 @@ func (s *scenario) patchIfExists() {
 // patchIfExistsInSession checks that a later delete removes what the session has seen, and nothing else.
 func (s *scenario) patchIfExistsInSession() {
 	s.openSession()
-	s.do(s.command("put", merged, `{"user":"ann"}`))
+	s.do(s.command("put", merged, `{"user":"ann"}`).with(Options{ContentType: "application/json"}))
 	_, err := s.admin.Patch(s.Context(), merged, s.key, []byte(`{"unseen":1}`))
 	require.NoError(s, err)
 	s.do(s.command("patch", merged, `{"theme":"dark"}`).with(Options{IfMatch: api.Exists}))
