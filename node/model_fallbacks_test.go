@@ -13,7 +13,7 @@ import (
 )
 
 // TestFallbacksMatchModel is TestReferenceModel with five nodes, and with writes on both sides of network
-// partitions between the owners of a key and its fallback replicas.
+// partitions between the owners of a key and its fallback replicas. Finally, a node leaves the ring.
 func TestFallbacksMatchModel(t *testing.T) {
 	race.SkipSlow(t)
 	first, count := seedRange(5)
@@ -30,6 +30,7 @@ func TestFallbacksMatchModel(t *testing.T) {
 				for _, kind := range []bucketType{siblingsBucket, siblingsBucket, lwwBucket, mergeBucket} {
 					r.checkOutage(r.bucket(kind), key)
 				}
+				r.checkLeave()
 			})
 		})
 	}
@@ -68,6 +69,29 @@ func (r *modelRun) checkOutage(bucket *modelBucket, key string) {
 	r.get(bucket, key)
 	r.checkPage(bucket, url.Values{}, bucket.list("", time.Now()), false)
 	r.find(bucket)
+}
+
+// checkLeave sends requests and index queries before, while and after a node hands over its keys.
+func (r *modelRun) checkLeave() {
+	requests := func() {
+		for _, bucket := range r.buckets {
+			for _, key := range modelKeys {
+				r.avoidExpiry(bucket, modelMargin)
+				r.request(bucket, key)
+			}
+			r.find(bucket)
+		}
+	}
+	r.through = r.s.hosts[:4]
+	requests()
+	a := apiOf(r.t, r.s)
+	a.want("leave n5", "agreed")
+	for deadline := time.Now().Add(settleTime); r.s.newestRing().TargetLayout() != nil && time.Now().Before(deadline); {
+		requests()
+		time.Sleep(200 * time.Millisecond)
+	}
+	a.settle()
+	requests()
 }
 
 // cutOffOwners separates the owners of a key from the other nodes, and waits until all have noticed.

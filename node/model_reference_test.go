@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
+	"maps"
 	"math"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +49,10 @@ type modelWrite struct {
 	context *step
 	// ownerless is a sloppy write that reaches only fallback replicas.
 	ownerless bool
+}
+
+func (w modelWrite) requiresValue() bool {
+	return w.context != nil && *w.context == anyStep
 }
 
 // modelValue is a value as readers see it.
@@ -100,6 +107,9 @@ func (b *modelBucket) key(name string, now time.Time) *modelKey {
 // write applies a write and returns the expected HTTP status. expires is the expiry time that
 // results from the write's TTL.
 func (b *modelBucket) write(name string, w modelWrite, at step, now, expires time.Time) int {
+	if w.requiresValue() && !b.isLinearizable() && w.method != http.MethodPatch {
+		return http.StatusBadRequest
+	}
 	if w.ownerless && b.needsOwner(w) {
 		return http.StatusServiceUnavailable
 	}
@@ -248,7 +258,11 @@ func (k *modelKey) writeDocument(w modelWrite, at step, expires time.Time) int {
 
 	var next *modelField
 	switch {
-	case w.method == http.MethodPatch && (hasUnknownOperator(object) || hasBounds(object)):
+	case w.method == http.MethodPatch && hasUnknownOperator(object):
+		return http.StatusBadRequest
+	case w.requiresValue() && k.document == nil:
+		return http.StatusPreconditionFailed
+	case w.method == http.MethodPatch && hasBounds(object):
 		return http.StatusBadRequest
 	case w.method == http.MethodPatch:
 		next, ok = k.document.patch(object, at)
@@ -445,48 +459,106 @@ func (b *modelBucket) list(prefix string, now time.Time) (names []string) {
 	return names
 }
 
-// find returns the keys that an index query finds, in order. The test gives indexed fields only
-// strings without zero bytes, or values that have no index entry.
-func (b *modelBucket) find(index string, is []string, reverse bool, now time.Time) (names []string) {
-	var entries [][2]string
-	for _, name := range b.list("", now) {
+// find returns the keys that an index query finds, in order.
+func (b *modelBucket) find(query url.Values, now time.Time) (names []string) {
+	var entries [][]any // the values of the fields, and then the key
+	for _, name := range b.list(query.Get("prefix"), now) {
 		for _, v := range b.key(name, now).versions {
-			values, ok := indexedValues(v.modelValue, index)
-			if ok && slices.Equal(values[:len(is)], is) {
-				entries = append(entries, [2]string{strings.Join(values, "\x00"), name})
+			for _, values := range indexedValues(v.modelValue, query.Get("by")) {
+				if matchesQuery(values[0], query) {
+					entries = append(entries, append(values, name))
+				}
 			}
 		}
 	}
-	slices.SortFunc(entries, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
-	if reverse {
+	slices.SortFunc(entries, func(a, b []any) int { return slices.CompareFunc(a, b, compareScalars) })
+	if query.Get("reverse") == "true" {
 		slices.Reverse(entries)
 	}
 	for _, entry := range entries {
-		if !slices.Contains(names, entry[1]) {
-			names = append(names, entry[1])
+		name := fmt.Sprint(entry[len(entry)-1])
+		if !slices.Contains(names, name) {
+			names = append(names, name)
 		}
 	}
 	return names
 }
 
-func indexedValues(v modelValue, index string) (values []string, ok bool) {
-	object, ok := parseObject(v.data)
-	if !ok || !isJSONType(v.contentType) {
-		return nil, false
+// matchesQuery reports whether the first field of an index matches. The test restricts no other field,
+// and writes each number in only one way.
+func matchesQuery(value any, query url.Values) bool {
+	if query.Has("is") {
+		return fmt.Sprint(value) == query.Get("is")
 	}
+	from := query.Get("from")
+	to := query.Get("to")
+	switch value := value.(type) {
+	case string:
+		return from <= value && (to == "" || value < to)
+	case float64:
+		low, lowErr := strconv.ParseFloat(cmp.Or(from, "-inf"), 64)
+		high, highErr := strconv.ParseFloat(cmp.Or(to, "inf"), 64)
+		areNumbers := lowErr == nil && highErr == nil
+		return areNumbers && low <= value && value < high
+	}
+	return from == "" && to == ""
+}
+
+// scalarRank orders booleans, numbers and strings. It is 0 for other values.
+func scalarRank(value any) int {
+	switch value.(type) {
+	case bool:
+		return 1
+	case float64:
+		return 2
+	case string:
+		return 3
+	}
+	return 0
+}
+
+func compareScalars(a, b any) int {
+	x, _ := a.(float64)
+	y, _ := b.(float64)
+	return cmp.Or(scalarRank(a)-scalarRank(b), cmp.Compare(x, y), cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)))
+}
+
+// indexedValues returns the entries of a value in an index, each with one scalar per field.
+func indexedValues(v modelValue, index string) (entries [][]any) {
+	var object map[string]any
+	if !isJSONType(v.contentType) || json.Unmarshal([]byte(v.data), &object) != nil {
+		return nil
+	}
+	var values []any
 	for path := range strings.SplitSeq(index, ",") {
 		var value any = object
 		for name := range strings.SplitSeq(path, ".") {
 			parent, _ := value.(map[string]any)
 			value = parent[name]
 		}
-		text, ok := value.(string)
-		if !ok {
-			return nil, false
-		}
-		values = append(values, text)
+		values = append(values, value)
 	}
-	return values, true
+	entries = append(entries, values)
+	if len(values) == 1 {
+		for _, member := range membersOf(values[0]) {
+			entries = append(entries, []any{member})
+		}
+	}
+	return slices.DeleteFunc(entries, func(entry []any) bool {
+		return slices.ContainsFunc(entry, func(value any) bool { return scalarRank(value) == 0 })
+	})
+}
+
+// membersOf returns the elements of an array, or the names of an object's fields that are true.
+func membersOf(value any) []any {
+	members, _ := value.([]any)
+	set, _ := value.(map[string]any)
+	for _, name := range slices.Sorted(maps.Keys(set)) {
+		if set[name] == true {
+			members = append(members, name)
+		}
+	}
+	return members
 }
 
 func isJSONType(contentType string) bool {

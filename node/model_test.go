@@ -395,6 +395,18 @@ func (r *modelRun) checkTransferred(c *client.Client, name string, bucket *model
 			r.failf("%s/%q has gone back to revision %s", name, key, object.Values[0].Version)
 		}
 	}
+	for _, index := range bucket.indexes() {
+		var got []string
+		for object, err := range c.Find(context.Background(), name, client.Query{By: index}) {
+			if err != nil {
+				r.failf("%v", err)
+			}
+			got = append(got, string(object.Key))
+		}
+		if want := bucket.find(url.Values{"by": {index}}, time.Now()); !slices.Equal(got, want) {
+			r.failf("index %s of %s has %q, want %q", index, name, got, want)
+		}
+	}
 }
 
 func (r *modelRun) request(bucket *modelBucket, key string) {
@@ -506,9 +518,9 @@ func (b *modelBucket) settings() api.Bucket {
 
 func (b *modelBucket) indexes() []string {
 	if b.kind == mergeBucket {
-		return []string{"tag", "address.city"}
+		return []string{"tag", "score", "address.city"}
 	}
-	return []string{"tag", "address.city", "tag,address.city"}
+	return []string{"tag", "score", "address.city", "tag,address.city"}
 }
 
 func (r *modelRun) startFault() {
@@ -783,7 +795,8 @@ func (r *modelRun) randomWrite(bucket *modelBucket, key string) (w modelWrite, t
 		return withContext(w, read.seen), read.token
 	case choice == 4:
 		return withContext(w, 0), client.NoContext
-	case choice == 5 && bucket.isLinearizable():
+	case choice == 5 && (bucket.isLinearizable() || bucket.kind == mergeBucket),
+		choice > 7 && bucket.kind == mergeBucket && w.method == http.MethodPatch:
 		return withContext(w, anyStep), client.Exists
 	}
 	return w, ""
@@ -818,12 +831,14 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 	linearizable := bucket.isLinearizable()
 	switch {
 	case token == "":
-	case !linearizable:
+	case token == client.Exists && r.random.IntN(2) == 0:
+		request.Header.Set("If-Match", pick(r.random, "*", `"exists"`))
+	case token == client.Exists && r.random.IntN(2) == 0:
+		request.Query.Set("context", token)
+	case token == client.Exists, !linearizable:
 		request.Header.Set("Rondo-Context", token)
 	case token == client.NoContext:
 		request.Header.Set("If-None-Match", "*")
-	case token == client.Exists:
-		request.Header.Set("If-Match", "*")
 	default:
 		request.Header.Set("If-Match", pick(r.random, `"`, `W/"`)+token+`"`)
 	}
@@ -962,19 +977,63 @@ func (r *modelRun) list(bucket *modelBucket) {
 	r.checkPage(bucket, query, want, ordered)
 }
 
+// find sends a random query to each index.
 func (r *modelRun) find(bucket *modelBucket) {
-	index := pick(r.random, bucket.indexes()...)
-	var is []string
-	if r.random.IntN(2) == 0 {
-		is = []string{pick(r.random, modelStrings...)}
+	for _, index := range bucket.indexes() {
+		terms := []string{pick(r.random, "x", "2", "true")} // and a present value of each version
+		for _, key := range modelKeys {
+			for _, v := range bucket.key(key, time.Now()).versions {
+				if entries := indexedValues(v.modelValue, index); len(entries) > 0 {
+					terms = append(terms, fmt.Sprint(pick(r.random, entries...)[0]))
+				}
+			}
+		}
+		query := url.Values{"by": {index}, "reverse": {pick(r.random, "false", "true")}}
+		for _, name := range strings.Fields(pick(r.random, "", "", "is", "is", "from", "to", "from to")) {
+			query.Set(name, pick(r.random, terms...))
+		}
+		if r.random.IntN(5) == 0 {
+			query.Set("prefix", pick(r.random, modelPrefixes[1:]...))
+		}
+		r.avoidExpiry(bucket, modelMargin)
+		r.checkPage(bucket, query, bucket.find(query, time.Now()), true)
 	}
-	reverse := r.random.IntN(2) == 0
-	query := url.Values{"by": {index}, "is": is, "reverse": {strconv.FormatBool(reverse)}}
-	r.checkPage(bucket, query, bucket.find(index, is, reverse, time.Now()), true)
 }
 
-// checkPage reads all pages of a listing, each from another node, and compares keys and values.
+// checkCount counts the keys of a listing, at once or in pages.
+func (r *modelRun) checkCount(bucket *modelBucket, query url.Values, want int) {
+	query.Set("count", "true")
+	if r.random.IntN(3) == 0 {
+		query.Set("limit", "2")
+	}
+	got := 0
+	for {
+		var page struct {
+			api.Page[api.Key]
+			Count int `json:"count"`
+		}
+		status := r.send(client.Request{Path: "/v1/kv/" + string(bucket.kind), Query: query}, &page)
+		exceedsLimit := query.Has("limit") && page.Count > 2
+		if status != http.StatusOK || page.Keys != nil || exceedsLimit {
+			r.failf("count: status %d, %s", status, page.Raw)
+		}
+		got += page.Count
+		if page.Cursor == "" {
+			break
+		}
+		query.Set("cursor", page.Cursor)
+	}
+	if got != want {
+		r.failf("count of %s is %d, want %d", bucket.kind, got, want)
+	}
+}
+
+// checkPage reads all pages of a listing, each from another node, and compares keys and values. It may
+// count them first, before the listing can repair a replica.
 func (r *modelRun) checkPage(bucket *modelBucket, query url.Values, want []string, ordered bool) {
+	if r.random.IntN(2) == 0 {
+		r.checkCount(bucket, maps.Clone(query), len(want))
+	}
 	query.Set("limit", pick(r.random, "2", "100"))
 	withValues := r.random.IntN(2) == 0
 	query.Set("values", strconv.FormatBool(withValues))

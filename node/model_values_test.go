@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"math/rand/v2"
 	"net/http"
+	"strconv"
 	"strings"
 )
 
@@ -42,7 +43,14 @@ func randomValue(random *rand.Rand, method string) modelValue {
 	}
 	object := randomObject(random, method == http.MethodPatch, 2)
 	if random.IntN(2) == 0 {
-		object["tag"] = pick(random, modelStrings...)
+		object["tag"] = randomTag(random)
+	}
+	if random.IntN(2) == 0 {
+		score := pick(random, -1, 1, 2, 10)
+		object["score"] = score
+		if method == http.MethodPatch {
+			object["score"] = map[string]any{"$add": score}
+		}
 	}
 	if random.IntN(3) == 0 {
 		object["address"] = pick[any](random, map[string]any{"city": pick(random, modelStrings...)}, map[string]any{"city": "x"}, "none", nil)
@@ -54,6 +62,24 @@ func randomValue(random *rand.Rand, method string) modelValue {
 	lineBreak := pick(random, "", "", "\n", "\r\n", "\r")
 	text := strings.ReplaceAll(string(data)+"\n", "\n", lineBreak)
 	return modelValue{data: text, contentType: pick(random, modelJSONTypes...)}
+}
+
+// randomTag returns a string, an array or a set.
+func randomTag(random *rand.Rand) any {
+	array := []any{}
+	set := map[string]any{}
+	for range random.IntN(4) {
+		member := pick(random, modelStrings...)
+		array = append(array, member, pick[any](random, member, 2, "2", 2.5, 10, true, false, nil, []any{"x"}, map[string]any{"x": true}))
+		set[member] = pick[any](random, true, true, true, true, false, nil, "true")
+	}
+	if random.IntN(8) == 0 { // around the limit of 1,000 index entries for one key
+		for i := range pick(random, 999, 1001, 1001) {
+			array = append(array, i)
+			set[strconv.Itoa(i)] = true
+		}
+	}
+	return pick[any](random, pick(random, modelStrings...), array, set)
 }
 
 func randomObject(random *rand.Rand, isPatch bool, depth int) map[string]any {
