@@ -15,7 +15,9 @@ import (
 // any level. Its writes replace the versions that it has seen, and concurrent writes by others
 // become siblings. In a linearizable bucket, a put or delete of a key that has changed since fails
 // instead; see IsPreconditionFailed. Patches have no such condition, and count as such a change unless
-// they return the value. Listings are not part of the session.
+// they return the value. Listings are not part of the session. In a merge bucket, a put or delete replaces
+// everything if the session has only patched the key, or has since patched it with Exists or NoContext
+// as the context.
 //
 // Requests for the same key must not overlap. A session keeps a few hundred bytes per key, so
 // create one for each user or task.

@@ -53,12 +53,12 @@ func TestReleaseNeedsNotes(t *testing.T) {
 func TestTagRefusesUnreleasedNotes(t *testing.T) {
 	const note = "# Title\n\n**Unreleased:** not yet.\n"
 	source := fstest.MapFS{}
-	for _, name := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs/a/b.md", "deploy/c.md", "client/d.md"} {
+	for _, name := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs/api/keys.md", "deploy/c.md", "client/d.md"} {
 		source[name] = &fstest.MapFile{Data: []byte("Fixes unreleased locks, and explains `**Unreleased:**`.\n")}
 	}
 	assert.NoError(t, checkReleased(source))
 
 	source["CHANGELOG.md"].Data = []byte(note)
-	source["docs/a/b.md"].Data = []byte(note)
-	assert.ErrorContains(t, checkReleased(source), "remain in CHANGELOG.md, docs/a/b.md:")
+	source["docs/api/keys.md"].Data = []byte(note)
+	assert.ErrorContains(t, checkReleased(source), "remain in CHANGELOG.md, docs/api/keys.md:")
 }

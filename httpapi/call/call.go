@@ -102,7 +102,7 @@ type Call struct {
 	// generation. It is empty until the handler has opened the bucket.
 	BucketID string
 
-	// Linearizable and Merge are set if Bucket has that type.
+	// Linearizable is set if Bucket is a linearizable bucket.
 	Linearizable bool
 	// Merge is set if Bucket is a merge bucket.
 	Merge bool

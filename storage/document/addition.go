@@ -29,11 +29,11 @@ var arrayOperators = map[string]string{
 	"$remove":   "null",
 }
 
-// fieldOperators maps MongoDB's most common other operators to advice.
-var fieldOperators = map[string]string{
-	"$inc":   `to increment a field, write {"visits":{"$add":1}}`,
-	"$set":   `to set a field, write only its value, as in {"theme":"dark"}`,
-	"$unset": `to remove a field, write {"draft":null}`,
+// fieldOperators lists MongoDB's most common other operators.
+var fieldOperators = []struct{ name, advice string }{
+	{"$inc", `to increment a field, write {"visits":{"$add":1}}`},
+	{"$set", `to set a field, write only its value, as in {"theme":"dark"}`},
+	{"$unset", `to remove a field, write {"draft":null}`},
 }
 
 var errBoundsInMerge = errors.New("$min and $max need a bucket with consistency=linearizable, because concurrent additions in a merge bucket could exceed them together")
@@ -54,9 +54,9 @@ func parsePatch(text []byte) (jsonValue, error) {
 	if patch.isAddition() {
 		return patch, fmt.Errorf(`%w: name the field to add to, as in {"visits":{"$add":1}}`, ErrInvalid)
 	}
-	for operator, advice := range fieldOperators {
-		if patch.children[operator].children != nil {
-			return patch, fmt.Errorf("%w %q: %s", ErrUnknownOperator, operator, advice)
+	for _, operator := range fieldOperators {
+		if patch.children[operator.name].children != nil {
+			return patch, fmt.Errorf("%w %q: %s", ErrUnknownOperator, operator.name, operator.advice)
 		}
 	}
 	for operator := range arrayOperators { // MongoDB's form

@@ -779,7 +779,11 @@ class AsyncClient:
         return self._session.context(bucket, key, method)
 
     def _operation_context(self, bucket: str, operation: Operation) -> str | None:
-        method = type(operation).__name__.upper()
+        method = "PUT"  # a delete gets the same context
+        if isinstance(operation, Get):
+            method = "GET"
+        elif isinstance(operation, Patch):
+            method = "PATCH"
         return self._context(bucket, operation.key, operation.context, method)
 
     def _remember(self, result: Entry | WriteResult, *, is_absent: bool) -> None:

@@ -41,7 +41,7 @@ const controlVariable = "RECIPE_CONTROL"
 const testShellFunctions = `
 start()   { "$HELPER" start "$1"; }
 stop()    { "$HELPER" stop "$1"; }
-release() { rondo version | sed -nE 's/^rondo ([0-9.]+).*/\1/p'; }
+release() { rondo version | sed -nE 's/^rondo ([^+ ,]+).*/\1/p'; }
 install() { "$HELPER" install "$1"; }
 wipe()    { "$HELPER" wipe "$1"; }
 url()     { "$HELPER" url "$1"; }
