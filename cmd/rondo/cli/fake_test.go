@@ -426,6 +426,9 @@ func (f *fake) bucket(w http.ResponseWriter, r *http.Request, name string, body 
 		if !bytes.Contains(body, []byte(`"dw"`)) && settings.DW.Count(settings.N) > settings.W.Count(settings.N) {
 			settings.DW = settings.W
 		}
+		if settings.Consistency == api.Linearizable {
+			settings.Resolve = ""
+		}
 		f.buckets[name], _ = json.Marshal(settings)
 	case "DELETE":
 		delete(f.buckets, name)

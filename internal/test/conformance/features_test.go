@@ -165,7 +165,7 @@ func (s *scenario) replaceAfterPatch() {
 		want   []string
 	}{
 		"delete":         {[]Command{patch}, remove, nil},
-		"put":            {[]Command{patch, patch}, s.command("put", merged, `{"v":2}`), []string{`{"v":2}`}},
+		"put":            {[]Command{patch, patch}, s.command("put", merged, `{"v":2}`).with(Options{ContentType: "application/json"}), []string{`{"v":2}`}},
 		"batches":        {[]Command{patch, batchOf(merged, s.operation("patch", "", addOne))}, batchOf(merged, s.operation("delete", "", "")), nil},
 		"exists":         {[]Command{get, batchOf(merged, ifExists)}, remove, nil},
 		"read":           {[]Command{patch, get, patch}, remove, unseen},
