@@ -89,7 +89,7 @@ func TestBenchCommand(t *testing.T) {
 	}
 	_, stderr, code = rondo(t, f, "", "ring", "set", "n1", "--weight", "x")
 	assert.Equal(t, shell.ExitUsage, code, "a weight of x")
-	assert.Contains(t, stderr, `"x" for "--weight" flag: invalid syntax`+"\n", "a weight of x")
+	assert.Contains(t, stderr, `"x" for "--weight" flag: must be an integer`+"\n", "a weight of x")
 }
 
 // A command that is interrupted before it has any result says so.

@@ -47,7 +47,7 @@ func TestHelpOfSettingsIsGroupedAndWrapped(t *testing.T) {
 	for _, args := range [][]string{{"serve", "--help"}, {"config", "print", "--help"}} {
 		help := offlineOutput(t, args...)
 		for _, setting := range node.Settings() {
-			assert.Regexp(t, `\n`+setting.Group+`:\n(.+\n)* {6}--`+setting.Name+" ", help)
+			assert.Regexp(t, `\n`+setting.Group+`:\n(.+\n)* {6}--`+setting.Name+`[ \[]`, help)
 		}
 		for line := range strings.SplitSeq(help, "\n") {
 			assert.LessOrEqual(t, utf8.RuneCountInString(line), 100, line)

@@ -116,7 +116,7 @@ func recordCalls(t *testing.T, shell []string, input string) (calls []string, st
 	for _, name := range []string{".secrets/nodes", "access", "shop"} {
 		require.NoError(t, os.MkdirAll(filepath.Join(home, name), 0o700))
 	}
-	for _, name := range []string{"calls", "carts.ndjson"} {
+	for _, name := range []string{"calls", "carts.ndjson", "rondo-backups.tar"} {
 		require.NoError(t, os.WriteFile(filepath.Join(home, name), nil, 0o600))
 	}
 
