@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -70,12 +69,6 @@ func commandLineError(cmd *cobra.Command, err error) error {
 		if similar := cmd.SuggestionsFor(typed); len(similar) > 0 {
 			return ErrorWithExitCode(ExitUsage, errors.New(message), "did you mean "+cmd.CommandPath()+" "+strings.Join(similar, " or ")+"?")
 		}
-	}
-
-	// Drop the prefix "strconv.ParseInt: parsing …", which means nothing to users.
-	var numberErr *strconv.NumError
-	if errors.As(err, &numberErr) {
-		message = strings.Replace(message, numberErr.Error(), numberErr.Err.Error(), 1)
 	}
 
 	next := usageText(cmd)
