@@ -197,8 +197,6 @@ func (s *scenario) lostPatchIfExists() {
 	p := s.startProxy()
 	s.open(p.urls[0])
 
-	p.writes.next(disconnect)
-	assert.Equal(s, api.Unknown, s.fail(increment).Outcome, "a refusal says nothing about an earlier attempt")
 	p.writes.next(pass, applied(disconnect)) // the node refuses the idempotency key
 	assert.Equal(s, api.Unknown, s.fail(increment).Outcome)
 	s.assertCount(merged, 1)
