@@ -150,6 +150,7 @@ func TestChartConfiguresTheProgram(t *testing.T) {
 	ca, err := secret.New([]byte(clusterSecret))
 	require.NoError(t, err)
 	certificate, key := inspect.Certificate(t, ca, "db.example.com")
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	identity, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 

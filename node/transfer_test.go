@@ -89,6 +89,7 @@ func (a *apiTest) rondo(wantCode int, wantOutput string, args ...string) string 
 // newBackupKey returns a public key for --encrypt-to, and the file for --identity.
 func newBackupKey(t *testing.T) (publicKey, identityFile string) {
 	t.Helper()
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	identityFile = filepath.Join(t.TempDir(), "key.txt")

@@ -41,6 +41,7 @@ func ParseRecipients(publicKeys []string) (Recipients, error) {
 	}
 	publicKeys = slices.Compact(slices.Sorted(slices.Values(publicKeys)))
 	text := strings.Join(publicKeys, "\n")
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	keys, err := age.ParseRecipients(strings.NewReader(text))
 	if err != nil || len(keys) != len(publicKeys) {
 		// The library's error may quote the input, which may be a private key.

@@ -17,6 +17,7 @@ import (
 
 func newKey(t *testing.T) (*age.X25519Identity, Recipients) {
 	t.Helper()
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	identity, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	recipients, err := ParseRecipients([]string{identity.Recipient().String()})

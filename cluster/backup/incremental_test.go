@@ -58,6 +58,7 @@ func writeChanges(t *testing.T, keys *table, s store.Store, digests *Digests) (*
 
 func encryptToNewKey(t *testing.T, keys *table) age.Identity {
 	t.Helper()
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	identity, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	keys.recipients, err = ParseRecipients([]string{identity.Recipient().String()})

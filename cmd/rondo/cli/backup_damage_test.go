@@ -41,6 +41,7 @@ func TestUnusableManifestDoesNotEndEncryption(t *testing.T) {
 	c, run := realCluster(t)
 	put, _ := keysOf(t, c)
 	put("carts", "a", "1", client.Options{})
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	encrypt := "--encrypt-to=" + key.Recipient().String()

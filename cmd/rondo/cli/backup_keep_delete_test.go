@@ -76,6 +76,7 @@ func TestFailedBackupReportsWhatItPruned(t *testing.T) {
 	t.Parallel()
 	_, run := realCluster(t)
 	location := t.TempDir()
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	for range 3 {

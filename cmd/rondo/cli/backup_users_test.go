@@ -25,6 +25,7 @@ func TestEncryptedBackupWithUsers(t *testing.T) {
 		t.Helper()
 		require.NoError(t, err)
 	}
+	//lint:ignore SA1019 X25519 keys must keep working, because existing backups use them.
 	key, err := age.GenerateX25519Identity()
 	must(err)
 	identity := filepath.Join(t.TempDir(), "key.txt")
