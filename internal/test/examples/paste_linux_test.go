@@ -24,6 +24,9 @@ func TestPagesCanBePasted(t *testing.T) {
 	delete(scripts, "docs/guides/testing.md") // its block is a file to save
 	for page, commands := range scripts {
 		t.Run(page, func(t *testing.T) {
+			if !slices.Contains(pages, page) {
+				effort.Require(t, effort.Full)
+			}
 			want := callsOfScript(t, commands)
 			assert.Contains(t, want, lastCall, "the page closes the shell")
 			assert.Equal(t, want, callsWhenPasted(t, interactiveBash, commands), "in bash")
