@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -62,24 +64,26 @@ func TestSmallCache(t *testing.T) {
 
 // A cache hit allocates only the bytes that it returns.
 func TestTryGetAllocatesOnce(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir()})
-	defer mustClose(t, s)
-	k := testKey(1)
-	mustPut(t, s, k, strings.Repeat("x", 1000))
-	for digestOnly, want := range map[bool]float64{false: 1, true: 0} {
-		if got := testing.AllocsPerRun(100, func() {
-			if _, _, ok := s.TryGet(k, digestOnly); !ok {
-				t.Error("not cached")
-			}
-		}); got != want {
-			t.Errorf("digest only: %v: %v allocations, want %v", digestOnly, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(2 * time.Second) // for the goroutines of goleveldb
+		s := mustOpen(t, Config{Dir: t.TempDir()})
+		defer mustClose(t, s)
+		k := testKey(1)
+		mustPut(t, s, k, strings.Repeat("x", 1000))
+		for digestOnly, want := range map[bool]float64{false: 1, true: 0} {
+			got := allocationsWhenIdle(100, func() {
+				if _, _, ok := s.TryGet(k, digestOnly); !ok {
+					t.Error("not cached")
+				}
+			})
+			assert.Equal(t, want, got, "allocations with digestOnly=%v", digestOnly)
 		}
-	}
-	_, digest, _ := s.TryGet(k, false)
-	object, got, _ := s.TryGet(k, true)
-	assert.Nil(t, object, "the digest alone")
-	assert.Equal(t, digest, got, "the digest alone")
-	assert.NotZero(t, got, "the digest alone")
+		_, digest, _ := s.TryGet(k, false)
+		object, got, _ := s.TryGet(k, true)
+		assert.Nil(t, object, "the digest alone")
+		assert.Equal(t, digest, got, "the digest alone")
+		assert.NotZero(t, got, "the digest alone")
+	})
 }
 
 // TryGet races with Close, which unmaps the cache's memory.

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -277,6 +278,11 @@ func TestRange(t *testing.T) {
 // A listing after many deletes iterates over each deleted key once, not once per partition. Work is
 // measured in allocations, which goleveldb makes for each block that it visits.
 func TestListAmongDeletedKeys(t *testing.T) {
+	synctest.Test(t, testListAmongDeletedKeys)
+}
+
+func testListAmongDeletedKeys(t *testing.T) {
+	t.Cleanup(func() { time.Sleep(2 * time.Second) }) // for the goroutines of goleveldb
 	partitions := make([]int, 256)
 	for i := range partitions {
 		partitions[i] = i
@@ -300,7 +306,7 @@ func TestListAmongDeletedKeys(t *testing.T) {
 		return s
 	}
 	work := func(s *Store, prefix string) float64 {
-		return testing.AllocsPerRun(3, func() {
+		return allocationsWhenIdle(3, func() {
 			if err := s.Listing().List("b", prefix, partitions, 0, "", func(int, string, vclock.State) bool { return true }); err != nil {
 				t.Fatal(err)
 			}

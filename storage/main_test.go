@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -64,6 +65,13 @@ func mustOpen(t testing.TB, cfg Config) *Store {
 func mustClose(t testing.TB, s *Store) {
 	t.Helper()
 	require.NoError(t, s.Close())
+}
+
+// allocationsWhenIdle is testing.AllocsPerRun for a test in virtual time. That function counts the
+// allocations of all goroutines, so the background work of a store must have come to rest.
+func allocationsWhenIdle(runs int, f func()) float64 {
+	synctest.Wait()
+	return testing.AllocsPerRun(runs, f)
 }
 
 // wait makes a Sync blocking.
