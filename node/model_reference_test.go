@@ -349,7 +349,8 @@ func hasBounds(patch map[string]any) bool {
 	return anyNestedObject(patch, func(object map[string]any) bool { return object["$min"] != nil || object["$max"] != nil })
 }
 
-// patch applies RFC 7396 and $add. It fails if there is no integer to add to, or the sum is out of bounds.
+// patch applies RFC 7396 and $add. It fails if there is no integer to add to, the sum is out of bounds,
+// or an array is patched like a set.
 func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 	changes, isObject := patch.(map[string]any)
 	if patch == nil {
@@ -360,6 +361,9 @@ func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 	}
 	if changes["$add"] != nil {
 		return f.add(changes, at)
+	}
+	if f != nil && takesArrayForSet(f.value, changes) {
+		return nil, false
 	}
 	object := f.asObject(at)
 	for name, change := range changes {
@@ -372,6 +376,16 @@ func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 		}
 	}
 	return object, true
+}
+
+func takesArrayForSet(value any, changes map[string]any) bool {
+	for _, change := range changes {
+		if _, isBoolean := change.(bool); !isBoolean && change != nil {
+			return false
+		}
+	}
+	elements, _ := value.([]any)
+	return len(elements) > 0
 }
 
 func (f *modelField) add(addition map[string]any, at step) (_ *modelField, ok bool) {

@@ -134,3 +134,22 @@ func TestMalformedPatchIsInvalidOnEveryRoute(t *testing.T) {
 		}
 	})
 }
+
+func TestSetPatchOfArrayConflictsOnEveryRoute(t *testing.T) {
+	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
+		const (
+			value    = `{"n":1,"tags":["go","db"]}`
+			patch    = `{"n":2,"tags":{"db":null}}`
+			conflict = "409 conflict not_applied"
+		)
+		for bucket, settings := range map[string]string{"documents": mergeSettings, "registers": linearizableSettings} {
+			a.createBucket(bucket, settings)
+			key := "kv/" + bucket + "/k"
+			a.ok("n1", http.MethodPut, key, value)
+			assert.Equal(t, conflict, a.call("n2", http.MethodPatch, key, patch).summary(), bucket)
+			assert.Contains(t, a.ok("n2", http.MethodPost, "kv/"+bucket, `[{"patch":"k","value":`+patch+`}]`).Body, `"status":409`)
+			assert.Contains(t, a.ok("n3", http.MethodGet, key, "").Body, value)
+		}
+		assert.Equal(t, conflict, a.call("n2", http.MethodPost, "txn", `[{"bucket":"registers","patch":"k","value":`+patch+`}]`).summary())
+	})
+}

@@ -262,7 +262,7 @@ func documentError(err error) *request.Error {
 	switch {
 	case errors.Is(err, document.ErrTooManyFields):
 		e.Code = api.CodeTooLarge
-	case errors.Is(err, document.ErrNotNumber), errors.Is(err, document.ErrNotObject), errors.Is(err, document.ErrUnpatchable):
+	case errors.Is(err, document.ErrNotNumber), errors.Is(err, document.ErrNotObject), errors.Is(err, document.ErrNotSet), errors.Is(err, document.ErrUnpatchable):
 		e.Code = api.CodeConflict
 	case errors.Is(err, document.ErrOutOfBounds):
 		e.Code = api.CodeOutOfBounds

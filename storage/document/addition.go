@@ -98,7 +98,7 @@ func arrayOperatorError(operator string, path []string, operand jsonValue) error
 	for _, name := range slices.Backward(path) {
 		example = fmt.Sprintf("{%s:%s}", quoteName(name), example)
 	}
-	return fmt.Errorf("%w %q: to change an array, write it whole; to change single members, keep them in an object and send %s, which would replace an existing array; to store the operator as data, use PUT", ErrUnknownOperator, operator, example)
+	return fmt.Errorf("%w %q: to change an array, write it whole; to change single members, keep them in an object and send %s; to store the operator as data, use PUT", ErrUnknownOperator, operator, example)
 }
 
 // checkAdditions validates the additions in a patch, and rejects mistyped ones. If those were taken for

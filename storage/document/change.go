@@ -33,6 +33,9 @@ var (
 	// ErrNotNumber means that the current value or the result of an addition is not a 64-bit integer.
 	ErrNotNumber = errors.New("cannot add")
 
+	// ErrNotSet means that a patch adds or removes members of a set, but the field is an array.
+	ErrNotSet = errors.New(`the value is an array, not a set, and this patch would discard its elements: write the array whole, or first PUT the whole object with this field as a set, such as {"a":true,"b":true}`)
+
 	// ErrOutOfBounds means that the result of an addition would violate its "$min" or "$max".
 	ErrOutOfBounds = errors.New("out of bounds")
 
@@ -111,7 +114,7 @@ func (d *Document) Clear(version Version) {
 
 // Patch applies a JSON merge patch (RFC 7396), in which null removes a field. As an extension,
 // {"$add": n} adds an integer to a field, which counts as 0 if it does not exist. An object that looks
-// like a mistyped addition is an error, and so are bounds, which merging could not keep.
+// like a mistyped addition is an error, and so are bounds, which merging could not keep. See also ErrNotSet.
 func (d *Document) Patch(version Version, patch []byte) error {
 	parsedPatch, err := parsePatch(patch)
 	if err != nil {
@@ -224,6 +227,9 @@ func (f field) patch(version Version, patch jsonValue) (field, error) {
 	if patch.isAddition() {
 		return f.addInteger(version, patch)
 	}
+	if f.hasElements() && patch.changesMembers() {
+		return f, ErrNotSet
+	}
 	result := f.asObject(version)
 	for _, name := range slices.Sorted(maps.Keys(patch.children)) { // the error must not depend on chance
 		child, err := result.children[name].patch(version, patch.children[name])
@@ -236,6 +242,30 @@ func (f field) patch(version Version, patch jsonValue) (field, error) {
 		}
 	}
 	return result, nil
+}
+
+// hasElements reports whether the field reads as an array that is not empty.
+func (f field) hasElements() bool {
+	if len(f.assignments) == 0 {
+		return false
+	}
+	rest, isArray := bytes.CutPrefix(f.assignments[0].value, []byte("["))
+	if !isArray || string(bytes.TrimSpace(rest)) == "]" {
+		return false
+	}
+	return !f.isObject() && !f.hasAdditionToWeakValue()
+}
+
+// changesMembers reports whether an object has the form of a patch of a set: only booleans and nulls.
+func (p *jsonValue) changesMembers() bool {
+	for _, child := range p.children {
+		switch string(child.text) {
+		case "true", "false", "null":
+		default:
+			return false
+		}
+	}
+	return true
 }
 
 // addInteger returns the field after version has applied an addition to it.

@@ -172,6 +172,22 @@ func TestArrayOperatorIsRejected(t *testing.T) {
 	}
 }
 
+func TestSetPatchKeepsArray(t *testing.T) {
+	for _, members := range []string{`{}`, `{"db":true}`, `{"db":null}`, `{ "db" : false , "x" : true }`} {
+		_, err := PatchJSON([]byte(`{"a":{"tags": [ "go", "db" ] }}`), []byte(`{"a":{"tags":`+members+`}}`))
+		assert.ErrorIs(t, err, ErrNotSet, members)
+	}
+	for _, c := range []struct{ value, patch string }{
+		{`{"a":[ ]}`, `{"a":{"db":true}}`},
+		{`{"a":"["}`, `{"a":{"db":true}}`},
+		{`{"a":[1]}`, `{"a":{"b":1,"c":true}}`},
+	} {
+		got, err := PatchJSON([]byte(c.value), []byte(c.patch))
+		assert.NoError(t, err, c)
+		assert.Equal(t, c.patch, string(got), c)
+	}
+}
+
 func TestConcurrentChanges(t *testing.T) {
 	clock := new(uint64)
 	a, b := writer{1, clock}, writer{2, clock}

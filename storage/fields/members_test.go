@@ -2,6 +2,7 @@ package fields
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -68,7 +69,9 @@ func patchReplica(t require.TestingT, object vclock.Object, actor vclock.Actor, 
 	}
 	dot := vclock.Dot{Actor: actor, Counter: object.Clock.NextCounter(actor)}
 	if err := d.Patch(document.Version{Dot: dot, Time: now}, []byte(patch)); err != nil {
-		require.ErrorIs(t, err, document.ErrNotNumber)
+		if !errors.Is(err, document.ErrNotSet) {
+			require.ErrorIs(t, err, document.ErrNotNumber)
+		}
 		return object
 	}
 	d.Seen = object.Clock.With(dot)
@@ -88,7 +91,7 @@ func TestCounterHasOneEntry(t *testing.T) {
 // either replica before the two are merged.
 func TestDocumentHasEntriesForWhatReadersSee(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		changes := []string{`null`, `5`, `7`, `"x"`, `["y",5]`, `{"x":true}`, `{"z":true}`, `{"x":false}`, `{"z":null}`}
+		changes := []string{`null`, `5`, `7`, `"x"`, `["y",5]`, `{"x":true}`, `{"z":true,"n":1}`, `{"x":false}`, `{"z":null}`}
 		hasCounters := rapid.Bool().Draw(t, "counters")
 		if hasCounters {
 			changes = append(changes, slices.Repeat([]string{`{"$add":1}`, `{"$add":10}`}, 8)...)
