@@ -432,7 +432,7 @@ class AsyncClient:
         if equals is UNSET:
             equals = ()
         query = _index_query(by, equals if isinstance(equals, tuple) else (equals,))
-        query |= {"prefix": key_text(prefix) or None, "from": start, "to": end}
+        query |= {"prefix": key_text(prefix) or None} | _bounds(start, end)
         return await count_keys(self._cluster, bucket, query | {"r": r, "sloppy": sloppy})
 
     async def list_page(
@@ -961,7 +961,14 @@ def _parameters(
 def _range(
     start: object, end: object, reverse: bool, r: Level | None, sloppy: bool | None
 ) -> dict[str, Any]:
-    return {"from": start, "to": end, "reverse": reverse, "values": True, "r": r, "sloppy": sloppy}
+    return _bounds(start, end) | {"reverse": reverse, "values": True, "r": r, "sloppy": sloppy}
+
+
+def _bounds(start: object, end: object) -> dict[str, Any]:
+    for bound in (start, end):
+        if isinstance(bound, float) and not math.isfinite(bound):
+            raise InvalidArgumentError(f"a bound is {bound}: use a finite number, or leave it out")
+    return {"from": start, "to": end}
 
 
 def _index_query(by: str | None, equals: tuple[str | float, ...]) -> dict[str, Any]:

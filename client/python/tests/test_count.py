@@ -14,6 +14,12 @@ class CountTest(ScriptedTest):
         self.assertEqual(self.parameters("cursor"), ["", "x", "y"])
         self.assertEqual(self.parameters("is"), ["db"] * 3)
 
+    def test_infinite_bound_is_refused(self) -> None:
+        with self.assertRaises(rondodb.InvalidArgumentError):
+            self.db.count("b", by="score", end=float("inf"))
+        with self.assertRaises(rondodb.InvalidArgumentError):
+            self.db.find_page("b", "score", end=float("inf"))
+
     def test_missing_value_does_not_count_all_keys(self) -> None:
         missing: list[Any] = [None, (), []]
         for equals in missing:

@@ -114,5 +114,8 @@ function parameter(name: string, value: Key | IndexValue | undefined): string {
   if (value === undefined || typeof value === "object") {
     throw invalidArgument(`"${name}" is ${value}: use a string, a number or a boolean`);
   }
+  if (typeof value === "number" && !Number.isFinite(value)) {
+    throw invalidArgument(`"${name}" is ${value}: use a finite number, or leave it out`);
+  }
   return `&${name}=${escapeKey(String(value))}`;
 }

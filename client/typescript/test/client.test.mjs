@@ -187,6 +187,7 @@ virtual("arguments that would silently change their meaning are refused", async 
     () => db.configureBucket("b", { ttlMs: undefined }),
     () => db.configureBucket("b", { ttl: "1h" }),
     () => db.find("b", "email", { is: [] }).next(),
+    () => db.find("b", "score", { to: Infinity }).next(),
     () => db.list("b", undefined).next(),
     () => db.find("b", "email", { is: undefined }).next(),
     () => db.batch("b", [{ put: "k", value: 1, ifAbsent: true }]),
