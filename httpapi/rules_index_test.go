@@ -26,6 +26,8 @@ func testIndexes(c *client) {
 		"by=customer,created&is=0&from=2026-05&to=2026-09":        "h f",
 		"by=customer,created&is=0&reverse=true&limit=2":           "b d",
 		"by=customer,created&is=1&from=2026-1&values=true":        "c a",
+		"by=customer,created&from=-1&to=-0.5&reverse=true":        "",
+		"by=customer,created&from=9&to=10&reverse=true":           "",
 		"by=customer,created&from=1":                              "k i g e c a",
 		"by=customer,created&is=0&prefix=f":                       "f",
 		"by=customer,created&is=0&values=true&from=2026-11&r=all": "b",
@@ -43,6 +45,16 @@ func testIndexes(c *client) {
 		"by=mail&is=3@x&is=4@x", "by=mail&is=3@x&from=4", "by=customer", "is=3@x",
 	} {
 		c.refused(get(path+"?"+query), "")
+	}
+	for bounds, advice := range map[string]string{
+		"from=100&to=20&reverse=true": "swap",
+		"from=b&to=a&reverse=true":    "swap",
+		"from=-Infinity":              "omit",
+		"from=-inf&to=5":              "omit",
+		"from=5&to=+inf":              "omit",
+		"to=%2Binf&count=true":        "omit",
+	} {
+		c.refused(get(path+"?by=mail&"+bounds), advice)
 	}
 	for _, body := range []string{
 		`{"index":"mail"}`, `{"index":[""]}`, `{"index":["a\nb"]}`, `{"index":["a,,b"]}`,

@@ -170,6 +170,7 @@ func testGroups(c *client) {
 		c.t.Errorf("the bucket has %d keys, want 30", len(got))
 	}
 	c.refused(get(path+"?prefix=room1&reverse=true"), "must contain")
+	c.refused(get(path+"?prefix=room1/&from=11&to=05&reverse=true"), "swap")
 	c.want(200, get(path+"?prefix=room1/&from=room1/05")) // keys such as room1/room1/05
 	if a := c.at(0, put("/v1/buckets/"+bucket, `{}`)); a.Status != 409 {
 		c.t.Errorf("groups of a bucket that holds a key: got %d %s, want 409", a.Status, a.Body)

@@ -30,6 +30,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 // TestReferenceModel sends random sequential requests at quorum through random nodes, while one
@@ -991,6 +992,9 @@ func (r *modelRun) find(bucket *modelBucket) {
 		query := url.Values{"by": {index}, "reverse": {pick(r.random, "false", "true")}}
 		for _, name := range strings.Fields(pick(r.random, "", "", "is", "is", "from", "to", "from to")) {
 			query.Set(name, pick(r.random, terms...))
+		}
+		if query.Has("to") && fields.CompareBounds(query.Get("from"), query.Get("to")) > 0 {
+			query.Del("reverse") // which is refused with such bounds
 		}
 		if r.random.IntN(5) == 0 {
 			query.Set("prefix", pick(r.random, modelPrefixes[1:]...))

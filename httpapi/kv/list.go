@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"hash/maphash"
 	"net/http"
+	"regexp"
+	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -13,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -45,6 +48,7 @@ func ParseListQuery(c *call.Call) ListQuery {
 	options.From = keyPartParam(params, "from")
 	options.To = keyPartParam(params, "to")
 	options.Reverse = params.Bool("reverse")
+	params.RecordError(checkBounds(options))
 	options.Limit = params.PageLimit()
 	options.Cursor = params.String("cursor")
 	options.Values = params.Bool("values")
@@ -64,6 +68,26 @@ func ParseListQuery(c *call.Call) ListQuery {
 	c.IsSearch = options.By != ""
 	return query
 }
+
+// checkBounds rejects two conventions of Redis that would silently find nothing here: infinite bounds,
+// and naming the upper bound first in a descending range.
+func checkBounds(options *quorum.ListOptions) error {
+	compare := strings.Compare
+	if options.By != "" {
+		compare = fields.CompareBounds
+		if infinity.MatchString(options.From) || infinity.MatchString(options.To) {
+			return problem.Invalid("-inf and +inf are not numbers: for a range without a lower or upper bound, omit from or to")
+		}
+	}
+	if options.Reverse && options.To != "" && compare(options.From, options.To) > 0 {
+		return problem.Invalid("from=%s sorts after to=%s: from is the lower bound even with reverse=true, so swap them; if you compare strings of digits, give both bounds the same length", problem.QuoteInput(options.From), problem.QuoteInput(options.To))
+	}
+	return nil
+}
+
+// infinity matches a signed infinity; without a sign, it is an ordinary word. An unescaped plus sign
+// arrives as a space.
+var infinity = regexp.MustCompile(`(?i)^[-+ ]inf(inity)?$`)
 
 // List serves GET of a bucket: one page of its keys, optionally with their values, or their number.
 func (h *Handlers) List(c *call.Call, query ListQuery) error {

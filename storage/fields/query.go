@@ -59,6 +59,16 @@ func (q *Query) Ranges() ([]Range, error) {
 	return ranges, nil
 }
 
+// CompareBounds compares two bounds of a query: as numbers if both are, and otherwise as bytes.
+func CompareBounds(a, b string) int {
+	encodedA, aIsNumber := encodeAs(kindNumber, a)
+	encodedB, bIsNumber := encodeAs(kindNumber, b)
+	if aIsNumber && bIsNumber {
+		return strings.Compare(encodedA, encodedB)
+	}
+	return strings.Compare(a, b)
+}
+
 // expandedSize estimates the total size of the result of encodePrefixes, in bytes.
 func expandedSize(texts []string) int {
 	size := 0
