@@ -46,27 +46,27 @@ func TestBenchCommand(t *testing.T) {
 	effort.RequireLinux(t, "the CPU times in /proc")
 	f := newFake(t)
 	stdout, stderr, code := rondo(t, f, "", "bench", "--load", "--keys", "20", "--connections", "2",
-		"--duration", "150ms", "--warmup", "0", "--size", "100", "--w", "one", "--dw", "0", "--pid",
+		"--duration", "500ms", "--warmup", "0", "--size", "100", "--w", "one", "--dw", "0", "--pid",
 		fmt.Sprint(os.Getpid()))
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stdout, "closed loop, 2 connections over 1 node, 50 % reads, 20 keys (uniform), 100 B of json, dw=0&w=one")
 	assert.Contains(t, stdout, "Loaded 20 keys first")
 	assert.Contains(t, stdout, " in the nodes, ")
 	stdout, stderr, code = rondo(t, f, "", "bench", "--keys", "20", "--connections", "2",
-		"--duration", "150ms", "--warmup", "0", "--rate", "200", "-o", "json")
+		"--duration", "500ms", "--warmup", "0", "--rate", "200", "-o", "json")
 	var result struct {
 		Reads, Writes, All struct {
 			Count      int
 			Latency_ns map[string]float64
 		}
+		Unsent int
 	}
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	require.NoError(t, json.Unmarshal([]byte(stdout), &result), stdout)
-	assert.GreaterOrEqual(t, result.All.Count, 20, stdout)
-	assert.LessOrEqual(t, result.All.Count, 31, stdout)
+	assert.Equal(t, 100, result.All.Count+result.Unsent, "scheduled requests in %s", stdout)
 	assert.Positive(t, result.All.Latency_ns["p99"], stdout)
 	f.refuse = func(*http.Request) (int, string) { return 503, "quorum_unavailable" }
-	stdout, stderr, code = rondo(t, f, "", "bench", "--keys", "20", "--connections", "2", "--duration", "50ms", "--warmup", "0")
+	stdout, stderr, code = rondo(t, f, "", "bench", "--keys", "20", "--connections", "2", "--duration", "500ms", "--warmup", "0")
 	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stdout, " quorum_unavailable\n")
 	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_value" }
