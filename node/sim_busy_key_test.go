@@ -182,7 +182,14 @@ func TestBusyKeyInDistantRegions(t *testing.T) {
 				}
 				leader := a.busyLeader()
 				send := newSender(a)
-				best := busyBestRate(t, send, 40*time.Second, 4, 6)
+
+				// The rate of a few clients varies by a third from one start to the next, so the baseline is a mean.
+				const samples = 3
+				var best float64
+				for range samples {
+					best += busyBestRate(t, send, 15*time.Second, 4, 6) / samples
+					time.Sleep(6 * time.Second) // so that the next sample uses new transaction slots
+				}
 
 				load := startBusyLoad(t, 32, send)
 				reads := startBusyLoad(t, 1, func(int) bool {
@@ -420,6 +427,27 @@ func TestShortTimeoutSurvivesASilentLeader(t *testing.T) {
 		a.do("pause " + owners[0] + " for 2s")
 		a.ok(owners[1], http.MethodPut, "kv/b/0?timeout=1s", "{}", "Idempotency-Key", uuidAt(time.Now()))
 	})
+}
+
+// A timeout that is shorter than a round trip says nothing about the nodes that have not responded yet.
+func TestShortTimeoutsDoNotHarmOtherClients(t *testing.T) {
+	for method, body := range map[string]string{http.MethodGet: "", http.MethodPut: "{}"} {
+		t.Run(method, func(t *testing.T) {
+			withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+				for _, h := range a.s.hosts {
+					a.s.delayPeers(h.name, 40*time.Millisecond)
+				}
+				leader := a.busyLeader()
+				follower := a.owners("b", "0")[1]
+				for range 20 {
+					response := a.call(follower, method, "kv/b/0?timeout=30ms", body)
+					assert.Contains(t, response.summary(), api.CodeQuorumTimeout, "a request with a short timeout")
+				}
+				assert.Equal(t, "200", a.call(follower, http.MethodGet, "kv/b/0", "").summary(), "a read with enough time")
+				assert.Equal(t, leader, a.busyLeader(), "the leader of the key")
+			})
+		})
+	}
 }
 
 func TestTxnReadOfAMissingKeyIsNoEvent(t *testing.T) {

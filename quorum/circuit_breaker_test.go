@@ -108,7 +108,7 @@ func TestConcurrentWritesNeedRecoveredOwner(t *testing.T) {
 		for range silentAfter {
 			now := time.Now()
 			require.NoError(t, recovered.BeginRequest(now))
-			recovered.EndRequest(now, now, "write", health.Timeout)
+			recovered.EndRequest(now, now, "write", health.Unreachable)
 		}
 		time.Sleep(time.Minute)
 

@@ -208,7 +208,7 @@ func TestHintsOfStrictWrites(t *testing.T) {
 			now := time.Now()
 			for range silentAfter {
 				require.NoError(t, state.BeginRequest(now), "silent")
-				state.EndRequest(now, now, "write", health.Timeout)
+				state.EndRequest(now, now, "write", health.Unreachable)
 			}
 			_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
 			require.NoError(t, err)

@@ -64,7 +64,7 @@ func (b *breaker) beginRequest(now time.Time) {
 func (b *breaker) recordResponse(now time.Time) { *b = breaker{lastResponse: now} }
 
 // recordInconclusive records a request whose outcome says nothing about the node, because a queue on
-// the way was full or the request was canceled.
+// the way was full, the request was canceled, or it timed out before the response was overdue.
 func (b *breaker) recordInconclusive(now time.Time) {
 	if b.isProbing() {
 		b.scheduleProbe(now.Add(initialProbeDelay))

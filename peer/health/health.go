@@ -121,6 +121,11 @@ func (n *Node) EndRequest(now, sent time.Time, class, outcome string) (breakerOp
 		return false
 	case Timeout, Unreachable:
 		n.latency.observeSlow(now, class, now.Sub(sent))
+		// Clients choose the timeout, and an impatient one must not open the breaker for all others.
+		if outcome == Timeout && now.Sub(sent) < n.latency.overdueAfter(class) {
+			n.breaker.recordInconclusive(now)
+			return false
+		}
 		return n.breaker.recordFailure(now, sent)
 	}
 	n.breaker.recordResponse(now)

@@ -92,6 +92,45 @@ func TestProbeAfterIdlePeriodIsShared(t *testing.T) {
 	assert.False(t, b.allowsRequest(now), "the breaker must stay open")
 }
 
+func TestOnlyOverdueResponsesOpenTheBreaker(t *testing.T) {
+	const ms = time.Millisecond
+	latencies := map[string]time.Duration{"read": ms, "coordinate": 160 * ms, "lock": 3 * time.Second}
+	for _, test := range []struct {
+		name     string
+		class    string
+		outcome  string
+		waited   time.Duration
+		wantOpen bool
+	}{
+		{"within the margin", "read", Timeout, 10 * ms, false},
+		{"short timeout for a fast class", "read", Timeout, 30 * ms, true},
+		{"short timeout for a slow class", "coordinate", Timeout, 200 * ms, false},
+		{"long timeout for a slow class", "coordinate", Timeout, 400 * ms, true},
+		{"a second is always enough", "lock", Timeout, time.Second, true},
+		{"short timeout without samples", "list", Timeout, 500 * ms, false},
+		{"long timeout without samples", "list", Timeout, time.Second, true},
+		{"no connection", "coordinate", Unreachable, 0, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			var node Node
+			now := time.Unix(0, 0)
+			send := func(class, outcome string, took time.Duration) {
+				sent := now
+				require.NoError(t, node.BeginRequest(sent))
+				now = now.Add(took)
+				node.EndRequest(now, sent, class, outcome)
+			}
+			for class, latency := range latencies {
+				send(class, OK, latency)
+			}
+			for range failuresToOpen {
+				send(test.class, test.outcome, test.waited)
+			}
+			assert.Equal(t, test.wantOpen, !node.AllowsRequest(now), "whether the breaker is open")
+		})
+	}
+}
+
 func TestLatency(t *testing.T) {
 	now := time.Unix(0, 0)
 	var l latencyTracker

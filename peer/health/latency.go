@@ -27,6 +27,11 @@ const (
 
 	// refusalPenalty is the latency that is charged for a rejected request.
 	refusalPenalty = time.Second
+
+	// A response is overdue after twice the usual latency plus overdueMargin, which allows for scheduling
+	// delays, and at the latest after alwaysOverdue.
+	overdueMargin = 20 * time.Millisecond
+	alwaysOverdue = time.Second
 )
 
 // latencyTracker estimates the latency of one node: moving averages for ranking replicas, and the 95th
@@ -37,6 +42,9 @@ const (
 type latencyTracker struct {
 	reads  movingAverage
 	others movingAverage // writes, forwarded writes and listings, which are slower than reads on any node
+
+	// successes has an average for each request class. Unlike the two above, these do not rise with timeouts.
+	successes map[string]*movingAverage
 
 	samples     [sampleWindow]uint32 // ring buffer of read latencies, in microseconds
 	sampleCount int                  // total number of reads sampled
@@ -51,9 +59,31 @@ func (l *latencyTracker) averageFor(class string) *movingAverage {
 	return &l.others
 }
 
+// successesOf returns the average latency of the successful requests of a class, and creates it if necessary.
+func (l *latencyTracker) successesOf(class string) *movingAverage {
+	if average := l.successes[class]; average != nil {
+		return average
+	}
+	if l.successes == nil {
+		l.successes = map[string]*movingAverage{}
+	}
+	l.successes[class] = &movingAverage{}
+	return l.successes[class]
+}
+
+// overdueAfter returns how long a request must have waited for its timeout to say something about the node.
+func (l *latencyTracker) overdueAfter(class string) time.Duration {
+	usual := l.successes[class]
+	if usual == nil {
+		return alwaysOverdue
+	}
+	return min(2*time.Duration(usual.mean)+overdueMargin, alwaysOverdue)
+}
+
 // observe records the latency of a successful request.
 func (l *latencyTracker) observe(now time.Time, class string, latency time.Duration) {
 	l.averageFor(class).add(now, latency)
+	l.successesOf(class).add(now, latency)
 	if class != classRead {
 		return
 	}
