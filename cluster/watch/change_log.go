@@ -58,8 +58,9 @@ func newChangeLog() *changeLog {
 	return &changeLog{id: rand.Uint64() | 1, waiters: map[*logWaiter]struct{}{}}
 }
 
-// entrySize estimates the memory for one key, including the string header and allocator rounding.
-func entrySize(key string) int { return 32 + len(key) }
+// entrySize estimates the memory for one key. The string header takes 16 bytes. On average, the spare
+// capacity of the slice adds 2, and the allocator rounds a short key up by 4.
+func entrySize(key string) int { return 22 + len(key) }
 
 // add appends a key, and notifies the polls that wait for it. If the log then exceeds maxBytes, it
 // drops the older half.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -445,4 +446,23 @@ func TestNewWatchIgnoresFormerMembers(t *testing.T) {
 		w.TakeChanges() // the reset with which every watch begins
 		expectChanges(t, "after the last polls have failed", w, false)
 	})
+}
+
+// The soak test subtracts the reported size from the live heap, so an error would look like a leak.
+func TestLogSizeMatchesItsMemory(t *testing.T) {
+	liveHeap := func() float64 {
+		runtime.GC()
+		runtime.GC() // the first one does not free the contents of pools
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		return float64(stats.HeapAlloc)
+	}
+
+	before := liveHeap()
+	log := newChangeLog()
+	for i := range 200_000 {
+		log.add(strings.Repeat("k", 16+i%16), maxLogBytes)
+	}
+	allocated := liveHeap() - before
+	assert.InEpsilon(t, allocated, log.byteSize(), 0.1, "%.0f bytes are allocated, and %d reported", allocated, log.byteSize())
 }
