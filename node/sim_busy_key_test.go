@@ -429,6 +429,17 @@ func TestShortTimeoutSurvivesASilentLeader(t *testing.T) {
 	})
 }
 
+func TestImpatientClientsFindASilentLeader(t *testing.T) {
+	withDistantNodes(t, func(t *testing.T, a *apiTest) {
+		owners := a.owners("b", "0")
+		write := func() string { return a.call(owners[1], http.MethodPut, "kv/b/0?timeout=100ms", "{}").summary() }
+		a.do("pause " + owners[0] + " for 2s")
+		require.Contains(t, write(), api.CodeQuorumTimeout, "the first write")
+		time.Sleep(300 * time.Millisecond)
+		assert.Equal(t, "200", write(), "a write after the leader has been probed")
+	})
+}
+
 // A timeout that is shorter than a round trip says nothing about the nodes that have not responded yet.
 func TestShortTimeoutsDoNotHarmOtherClients(t *testing.T) {
 	for method, body := range map[string]string{http.MethodGet: "", http.MethodPut: "{}"} {

@@ -230,9 +230,18 @@ func TestBatchesOfSlowReads(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		c.setFates(func(_, _ ring.NodeID, _ string) fate {
-			return fate{delay: 500 * time.Millisecond}
+			return fate{delay: 1500 * time.Millisecond}
 		})
 		by := c.node(1)
+		// After such reads, a batch waits for more than a second, so a timeout would count against the node.
+		for _, id := range c.ids[1:] {
+			node := by.coordinator.health.Of(id)
+			for range 16 {
+				sent := time.Now().Add(-120 * time.Millisecond)
+				require.NoError(t, node.BeginRequest(sent))
+				node.EndRequest(time.Now(), sent, "read", health.OK)
+			}
+		}
 		var batches sync.WaitGroup
 		for i := range 2 * silentAfter {
 			batches.Go(func() {

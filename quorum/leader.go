@@ -148,6 +148,9 @@ func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole 
 	response, responded := f.send(ctx, owner, worstAllowedRole, deposedBallot)
 	if responded {
 		lease.recordResponse(owner)
+	} else if ctx.Err() != nil && slow.Stop() {
+		// If all clients give up before slowLeaderDelay, a silent leader must still be found.
+		go c.linearizable.probeLeader(t, index)
 	}
 	c.linearizable.ballots.observePromise(t.replicaGroup(), response.leader)
 	return response

@@ -94,37 +94,38 @@ func TestProbeAfterIdlePeriodIsShared(t *testing.T) {
 
 func TestOnlyOverdueResponsesOpenTheBreaker(t *testing.T) {
 	const ms = time.Millisecond
-	latencies := map[string]time.Duration{"read": ms, "coordinate": 160 * ms, "lock": 3 * time.Second}
 	for _, test := range []struct {
 		name     string
 		class    string
+		usual    time.Duration // the latency of an earlier request; 0 if there was none
 		outcome  string
 		waited   time.Duration
 		wantOpen bool
 	}{
-		{"within the margin", "read", Timeout, 10 * ms, false},
-		{"short timeout for a fast class", "read", Timeout, 30 * ms, true},
-		{"short timeout for a slow class", "coordinate", Timeout, 200 * ms, false},
-		{"long timeout for a slow class", "coordinate", Timeout, 400 * ms, true},
-		{"a second is always enough", "lock", Timeout, time.Second, true},
-		{"short timeout without samples", "list", Timeout, 500 * ms, false},
-		{"long timeout without samples", "list", Timeout, time.Second, true},
-		{"no connection", "coordinate", Unreachable, 0, true},
+		{"read within the margin", "read", ms, Timeout, 10 * ms, false},
+		{"overdue read", "read", ms, Timeout, 30 * ms, true},
+		{"read from a distant node", "read", 160 * ms, Timeout, 200 * ms, false},
+		{"overdue read from a distant node", "read", 160 * ms, Timeout, 400 * ms, true},
+		{"a second is always enough", "read", 3 * time.Second, Timeout, time.Second, true},
+		{"first read", "read", 0, Timeout, 500 * ms, false},
+		{"forwarded write", "coordinate", ms, Timeout, 500 * ms, false},
+		{"overdue forwarded write", "coordinate", ms, Timeout, time.Second, true},
+		{"no connection", "coordinate", ms, Unreachable, 0, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var node Node
 			now := time.Unix(0, 0)
-			send := func(class, outcome string, took time.Duration) {
+			send := func(outcome string, took time.Duration) {
 				sent := now
 				require.NoError(t, node.BeginRequest(sent))
 				now = now.Add(took)
-				node.EndRequest(now, sent, class, outcome)
+				node.EndRequest(now, sent, test.class, outcome)
 			}
-			for class, latency := range latencies {
-				send(class, OK, latency)
+			if test.usual > 0 {
+				send(OK, test.usual)
 			}
 			for range failuresToOpen {
-				send(test.class, test.outcome, test.waited)
+				send(test.outcome, test.waited)
 			}
 			assert.Equal(t, test.wantOpen, !node.AllowsRequest(now), "whether the breaker is open")
 		})

@@ -28,10 +28,11 @@ const (
 	// refusalPenalty is the latency that is charged for a rejected request.
 	refusalPenalty = time.Second
 
-	// A response is overdue after twice the usual latency plus overdueMargin, which allows for scheduling
-	// delays, and at the latest after alwaysOverdue.
-	overdueMargin = 20 * time.Millisecond
+	// alwaysOverdue is the time after which the response to any request is overdue.
 	alwaysOverdue = time.Second
+
+	// overdueMargin allows for scheduling delays, which can far exceed the latency of a read.
+	overdueMargin = 20 * time.Millisecond
 )
 
 // latencyTracker estimates the latency of one node: moving averages for ranking replicas, and the 95th
@@ -42,9 +43,6 @@ const (
 type latencyTracker struct {
 	reads  movingAverage
 	others movingAverage // writes, forwarded writes and listings, which are slower than reads on any node
-
-	// successes has an average for each request class. Unlike the two above, these do not rise with timeouts.
-	successes map[string]*movingAverage
 
 	samples     [sampleWindow]uint32 // ring buffer of read latencies, in microseconds
 	sampleCount int                  // total number of reads sampled
@@ -59,31 +57,9 @@ func (l *latencyTracker) averageFor(class string) *movingAverage {
 	return &l.others
 }
 
-// successesOf returns the average latency of the successful requests of a class, and creates it if necessary.
-func (l *latencyTracker) successesOf(class string) *movingAverage {
-	if average := l.successes[class]; average != nil {
-		return average
-	}
-	if l.successes == nil {
-		l.successes = map[string]*movingAverage{}
-	}
-	l.successes[class] = &movingAverage{}
-	return l.successes[class]
-}
-
-// overdueAfter returns how long a request must have waited for its timeout to say something about the node.
-func (l *latencyTracker) overdueAfter(class string) time.Duration {
-	usual := l.successes[class]
-	if usual == nil {
-		return alwaysOverdue
-	}
-	return min(2*time.Duration(usual.mean)+overdueMargin, alwaysOverdue)
-}
-
 // observe records the latency of a successful request.
 func (l *latencyTracker) observe(now time.Time, class string, latency time.Duration) {
 	l.averageFor(class).add(now, latency)
-	l.successesOf(class).add(now, latency)
 	if class != classRead {
 		return
 	}
@@ -91,8 +67,22 @@ func (l *latencyTracker) observe(now time.Time, class string, latency time.Durat
 	l.samples[l.sampleCount%sampleWindow] = uint32(min(latency/time.Microsecond, math.MaxUint32))
 	l.sampleCount++
 	if l.sampleCount%percentileInterval == 0 {
-		l.p95 = time.Duration(percentile95(l.samples[:min(l.sampleCount, sampleWindow)])) * time.Microsecond
+		l.p95 = l.computeP95()
 	}
+}
+
+// computeP95 returns the 95th percentile of recent reads. There must have been one.
+func (l *latencyTracker) computeP95() time.Duration {
+	return time.Duration(percentile95(l.samples[:min(l.sampleCount, sampleWindow)])) * time.Microsecond
+}
+
+// overdueAfter returns how long a request must have waited for its timeout to say something about the node.
+// Only single reads are predictable: other requests vary in size, or wait for locks or further nodes.
+func (l *latencyTracker) overdueAfter(class string) time.Duration {
+	if class != classRead || l.sampleCount == 0 {
+		return alwaysOverdue
+	}
+	return min(2*l.computeP95()+overdueMargin, alwaysOverdue)
 }
 
 // percentile95 returns the 95th percentile of 1 to sampleWindow samples. It sorts only the highest ones.
