@@ -148,7 +148,7 @@ func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole 
 	response, responded := f.send(ctx, owner, worstAllowedRole, deposedBallot)
 	if responded {
 		lease.recordResponse(owner)
-	} else if ctx.Err() != nil && slow.Stop() {
+	} else if f.unknownErr != nil && slow.Stop() {
 		// If all clients give up before slowLeaderDelay, a silent leader must still be found.
 		go c.linearizable.probeLeader(t, index)
 	}
@@ -265,7 +265,7 @@ func (l *Linearizable) chooseSuccessor(t *target, use replica.Use, failed tally.
 	return best
 }
 
-// probeLeader is called when a leader is slow to respond to a write. It reads the key's digest from
+// probeLeader is called when a leader is slow or fails to respond to a write. It reads the key's digest from
 // the leader and from other owners, and marks the leader as a suspect if it is much slower than
 // they are. The write alone does not show that: it may be queued behind others for a hot key, or
 // this node may be slow.

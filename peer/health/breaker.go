@@ -19,6 +19,7 @@ const (
 
 // breaker is a circuit breaker that stops requests to a node that does not respond at all. A slow node
 // does not trip it: a timeout counts only if the node has sent no response since that request began.
+// Nor does an impatient client: see latencyTracker.overdueAfter.
 // While the breaker is open, it admits one probe request at a time, with exponential backoff.
 //
 // If there was no request when a probe was due, the node may have recovered long ago. The requests that
@@ -64,7 +65,7 @@ func (b *breaker) beginRequest(now time.Time) {
 func (b *breaker) recordResponse(now time.Time) { *b = breaker{lastResponse: now} }
 
 // recordInconclusive records a request whose outcome says nothing about the node, because a queue on
-// the way was full, the request was canceled, or it timed out before the response was overdue.
+// the way was full or the request was canceled.
 func (b *breaker) recordInconclusive(now time.Time) {
 	if b.isProbing() {
 		b.scheduleProbe(now.Add(initialProbeDelay))

@@ -122,8 +122,7 @@ func (n *Node) EndRequest(now, sent time.Time, class, outcome string) (breakerOp
 	case Timeout, Unreachable:
 		n.latency.observeSlow(now, class, now.Sub(sent))
 		// Clients choose the timeout, and an impatient one must not open the breaker for all others.
-		if outcome == Timeout && now.Sub(sent) < n.latency.overdueAfter(class) {
-			n.breaker.recordInconclusive(now)
+		if outcome == Timeout && !n.breaker.isOpen() && now.Sub(sent) < n.latency.overdueAfter(class) {
 			return false
 		}
 		return n.breaker.recordFailure(now, sent)
