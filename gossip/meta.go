@@ -50,9 +50,9 @@ type nodeMeta struct {
 	Zone      string `json:"zone,omitempty"`
 	HTTPAddr  string `json:"http"`
 	PeerAddr  string `json:"peer"`
-	Version   string `json:"version,omitempty"` // of the build
-	ClusterID string `json:"ring,omitempty"`    // of its ring; "" if it has none yet
-	Protocol  uint8  `json:"-"`                 // newest replica protocol version of the node
+	Version   string `json:"version,omitempty"`  // of the build
+	ClusterID string `json:"ring,omitempty"`     // of its ring; "" if it has none yet
+	Protocol  uint8  `json:"protocol,omitempty"` // newest replica protocol version of the node
 
 	// Secret holds the fingerprints of the lines of the cluster secret that the node accepts, 4 bytes
 	// each. The node uses the first. It is "" if the node has no secret.
