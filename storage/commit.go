@@ -130,6 +130,9 @@ type objectSummary struct {
 	leafHash  uint64 // the object's contribution to its Merkle leaf
 }
 
+// hasValues reports whether the object has a value, expired or not.
+func (s objectSummary) hasValues() bool { return !s.listing.IsZero() }
+
 func summarizeObject(key ring.Key, digest uint64, object vclock.Object) objectSummary {
 	if object.Empty() {
 		return objectSummary{}
@@ -225,14 +228,14 @@ func putListingAndGCEntries(batch *leveldb.Batch, keyBuf []byte, key ring.Key, g
 		}
 	}
 
-	if before.collectAt != after.collectAt {
-		if before.collectAt != 0 {
+	if before.collectAt != after.collectAt || before.hasValues() != after.hasValues() {
+		if before.collectAt != 0 && before.collectAt != after.collectAt {
 			keyBuf = record.AppendGCKey(keyBuf[:0], group, before.collectAt, key.Bucket, key.Name)
 			batch.Delete(keyBuf)
 		}
 		if after.collectAt != 0 {
 			keyBuf = record.AppendGCKey(keyBuf[:0], group, after.collectAt, key.Bucket, key.Name)
-			batch.Put(keyBuf, nil)
+			batch.Put(keyBuf, record.GCEntry(after.hasValues()))
 		}
 	}
 	return keyBuf
@@ -265,6 +268,7 @@ func (o *Objects) applyInMemory(c stagedChange) {
 	state.gcHead.lowerTo(c.after.collectAt)
 	if c.after.listing.LastExpiry != 0 {
 		state.expiryHead.lowerTo(c.after.collectAt)
+		state.shrinkHead.lowerTo(c.after.collectAt)
 	}
 	o.listing.live.applyStateChange(w.key.Bucket, c.before.listing.State, c.after.listing.State)
 

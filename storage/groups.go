@@ -55,6 +55,7 @@ type groupState struct {
 
 	gcHead     gcQueueHead // where the group's garbage collection queue begins
 	expiryHead gcQueueHead // the first expiring value that ExpiredSince has not reported yet
+	shrinkHead gcQueueHead // the first expiring value that ShrinkExpired has not handled yet
 }
 
 // init allocates the table. No group has state afterwards.

@@ -280,7 +280,9 @@ func (m *MerkleTrees) repairDerivedRecords(key ring.Key) (changed bool, err erro
 	if err := m.db.write(&batch); err != nil {
 		return true, err
 	}
-	m.groups.getOrCreate(group).gcHead.lowerTo(correct.collectAt)
+	state := m.groups.getOrCreate(group)
+	state.gcHead.lowerTo(correct.collectAt)
+	state.shrinkHead.lowerTo(correct.collectAt)
 	m.listing.live.applyStateChange(key.Bucket, found.listing.State, correct.listing.State)
 	return true, nil
 }
@@ -302,12 +304,14 @@ func (m *MerkleTrees) repairGCEntry(queuedIn ring.ReplicaGroup, at uint64, key r
 	var batch leveldb.Batch
 	batch.Delete(record.AppendGCKey(nil, queuedIn, at, key.Bucket, key.Name))
 	if correct.collectAt != 0 { // the bucket's replica count may have changed since repairDerivedRecords
-		batch.Put(record.AppendGCKey(nil, group, correct.collectAt, key.Bucket, key.Name), nil)
+		batch.Put(record.AppendGCKey(nil, group, correct.collectAt, key.Bucket, key.Name), record.GCEntry(correct.hasValues()))
 	}
 	if err := m.db.write(&batch); err != nil {
 		return true, err
 	}
-	m.groups.getOrCreate(group).gcHead.lowerTo(correct.collectAt)
+	state := m.groups.getOrCreate(group)
+	state.gcHead.lowerTo(correct.collectAt)
+	state.shrinkHead.lowerTo(correct.collectAt)
 	return true, nil
 }
 

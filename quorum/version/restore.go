@@ -60,7 +60,7 @@ func (w *Write) checkStillMissing(object vclock.Object, timestampFloor uint64) e
 	hasValue := false
 	for _, s := range object.HideOverruled().Siblings {
 		// The replicas that were read may already have garbage collected such a version.
-		mayBeCollected := s.Time <= timestampFloor && (s.Tombstone || s.Expired(timestampFloor))
+		mayBeCollected := s.Time <= timestampFloor && (s.IsDelete() || s.Expired(timestampFloor))
 		if mayBeCollected {
 			continue
 		}

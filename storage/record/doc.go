@@ -9,7 +9,7 @@
 //	'i' partition(2) bucket 0 name             ListingEntry        listing index
 //	't' partition(2) n(1) leaf(4)              hash(8)             non-empty Merkle leaf
 //	't' partition(2) 0(1)                      generation(8)       last rebuild of the trees
-//	'x' partition(2) n(1) at(8) bucket 0 name  empty               garbage collection (GC) queue
+//	'x' partition(2) n(1) at(8) bucket 0 name  see GCEntry         garbage collection (GC) queue
 //	'f' index(8) value name                    length of value(2)  field index
 //	'h' target 0 token(8) bucket 0 name        see hint.go         a hint
 //	'm' name                                   any                 metadata of the store's caller

@@ -159,6 +159,18 @@ func appendGCTime(dst []byte, group ring.ReplicaGroup, at uint64) []byte {
 	return binary.BigEndian.AppendUint64(appendGroupPrefix(dst, SpaceGCQueue, group), at)
 }
 
+// GCEntry returns the value of a queue entry. It tells whether the object still has values, so that a scan
+// for expired ones need not read tombstones and expiry markers.
+func GCEntry(hasValues bool) []byte {
+	if hasValues {
+		return nil
+	}
+	return []byte{1}
+}
+
+// GCEntryMayHaveValues is the inverse of GCEntry. It is true for all entries from before format 8.
+func GCEntryMayHaveValues(entry []byte) bool { return len(entry) == 0 }
+
 // GCRange returns the key range of a group's queue entries with times in [from, to).
 func GCRange(group ring.ReplicaGroup, from, to uint64) *util.Range {
 	return &util.Range{Start: appendGCTime(nil, group, from), Limit: appendGCTime(nil, group, to)}

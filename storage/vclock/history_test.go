@@ -67,7 +67,7 @@ func TestHistoriesCatchPlantedBugs(t *testing.T) {
 			s.merge = func(a, b Object) Object {
 				out := Object{Clock: a.Clock.Join(b.Clock), Siblings: slices.Clone(a.Siblings)}
 				for _, w := range b.Siblings {
-					if !a.hasSibling(w.Dot) {
+					if a.findSibling(w.Dot) == nil {
 						out.Siblings = append(out.Siblings, w)
 					}
 				}
