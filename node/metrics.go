@@ -112,6 +112,8 @@ var instanceMetrics = metrics.Table[*instance]{
 		func(in *instance) any { return in.store.KeysToPurge() }),
 	metrics.Value(metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because it or their coordinator was removed from the ring, or bucket NAME was created, while it was unreachable."),
 		func(in *instance) any { return in.purger.RecoveredKeys() }),
+	metrics.Value(metrics.Tombstones.Counter("rondo_expired_objects_shrunk_total", "Objects whose expired values this node replaced by small markers, because garbage collection was overdue."),
+		func(in *instance) any { return in.shrinker.Shrunk() }),
 	metrics.Value(metrics.Storage.Gauge("rondo_large_groups", "Key groups that had more than 1,000,000 keys or 1 GiB within the last hour, which is too large for one partition. GET /v1/node lists them."),
 		func(in *instance) any { return len(in.groups.lastLargeGroups()) }),
 	metrics.Value(metrics.Membership.Gauge("rondo_ready", "1 if the node is in the ring and serves requests, else 0."),

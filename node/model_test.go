@@ -211,6 +211,9 @@ func (r *modelRun) run() {
 		r.checkPage(bucket, url.Values{}, bucket.list("", time.Now()), false)
 	}
 	r.table.checkScan()
+	if r.fault == replicaRestarts {
+		r.checkExpiryMarkers()
+	}
 	checkWatcher()
 	r.checkTransfers()
 	r.checkRestoresUnderTraffic()
@@ -219,6 +222,36 @@ func (r *modelRun) run() {
 	r.checkTransactions()
 	for _, bucket := range buckets {
 		r.checkAbsoluteExpiry(bucket)
+	}
+}
+
+// checkExpiryMarkers lets values expire while a member is down, and then uses their keys. The member stays
+// down, so the checks of watches, backups and restores that follow meet markers too.
+func (r *modelRun) checkExpiryMarkers() {
+	if r.faulty.node != nil {
+		r.stopOrStart()
+	}
+	keys := modelKeys[:3]
+	for _, bucket := range r.buckets {
+		for _, key := range keys {
+			r.avoidExpiry(bucket, modelMargin)
+			r.sendWrite(bucket, key, modelWrite{method: http.MethodPut, value: modelValue{data: `{"tag":"old"}`, contentType: "application/json"}, ttl: "10s"}, "")
+			r.get(bucket, key) // for its context
+		}
+	}
+	time.Sleep(22 * time.Second)
+
+	for _, bucket := range r.buckets {
+		if stored := r.s.storedValues(r.t, string(bucket.kind), keys[0]); stored > 0 && bucket.kind != mergeBucket {
+			r.failf("%s/%q: %d expired values are still stored, want 0", bucket.kind, keys[0], stored)
+		}
+		r.checkPage(bucket, url.Values{}, bucket.list("", time.Now()), false)
+		r.find(bucket)
+		for _, key := range keys[1:] {
+			r.avoidExpiry(bucket, modelMargin)
+			r.write(bucket, key)
+			r.get(bucket, key)
+		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/clock"
 	"github.com/rondodb/rondo/cluster/pause"
@@ -96,6 +97,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	in.buildWatchers(transport)
 	in.buildPurger()
 	in.buildRepairer()
+	in.buildShrinker()
 	if err := in.buildTopology(); err != nil {
 		return fmt.Errorf("set up changes of the ring: %w", err)
 	}
@@ -352,6 +354,17 @@ func (in *instance) buildRepairer() {
 		NoHints:      in.config.isRepairTaskDisabled("hints"),
 		NoGC:         in.config.isRepairTaskDisabled("gc"),
 		NoScrub:      in.config.isRepairTaskDisabled("scrub"),
+	}))
+}
+
+func (in *instance) buildShrinker() {
+	in.shrinker = gc.NewShrinker(applyConfigHook(in.config.machine, gc.ShrinkerConfig{
+		Store:    in.store.Tombstones(),
+		Members:  in.members,
+		Clock:    in.clock,
+		Throttle: in.throttle(),
+		Logger:   in.log,
+		Disabled: in.config.isRepairTaskDisabled("gc"),
 	}))
 }
 

@@ -27,6 +27,7 @@ import (
 	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/jobs"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
@@ -513,6 +514,11 @@ func (s *simulation) open(h *simHost) error {
 					c.Throttle.Admit = func(ctx context.Context, priority pacing.Priority, keys, bytes int) error {
 						h.admittedRepairs.Add(int64(bytes))
 						return admit(ctx, priority, keys, bytes)
+					}
+				case *gc.ShrinkerConfig:
+					c.Disabled = repair.noCollection
+					if !repair.productionIntervals {
+						c.Interval = time.Second
 					}
 				case *rpc.Transport:
 					if repair.held != nil {

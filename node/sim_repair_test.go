@@ -382,7 +382,7 @@ var requiredEvents = []string{
 	"reads that failed", "volumes rolled back", "copies put back", "connections to closed ports",
 	"starts without --join", "values beside a wrong clock",
 	"stores that lost something", "operations with fallbacks", "values that expire",
-	"hints delivered", "objects exchanged", "objects collected",
+	"hints delivered", "objects exchanged", "objects collected", "expired values shrunk",
 	"settings agreed", "settings refused",
 	"runs whose ring changed", "changes agreed", "changes refused", "participants broken at a step",
 	"runs with an automatic removal",
@@ -414,6 +414,7 @@ func (s *simulation) seen() eventCounts {
 		out["pipelined requests"] += int(l.api.PipelinedRequests())
 		out["objects exchanged"] += int(status.Repair.ObjectsReceived)
 		out["objects collected"] += int(status.Tombstones.Collected)
+		out["expired values shrunk"] += int(l.shrinker.Shrunk())
 		out["objects refused as late"] += int(status.Tombstones.Refused)
 		for _, hint := range status.Hints.Targets {
 			out["hints delivered"] += int(hint.Delivered)

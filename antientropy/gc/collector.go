@@ -93,7 +93,9 @@ type Config struct {
 }
 
 // nowNanos returns the cluster time in the unit of version timestamps: Unix nanoseconds.
-func (c *Config) nowNanos() uint64 { return uint64(max(c.Now().UnixNano(), 0)) }
+func (c *Config) nowNanos() uint64 { return unixNanos(c.Now()) }
+
+func unixNanos(t time.Time) uint64 { return uint64(max(t.UnixNano(), 0)) }
 
 // Collector runs garbage collection on one node. It coordinates the rounds of the groups whose first
 // owner is this node, and participates in the rounds of other nodes. It is safe for concurrent use.

@@ -39,6 +39,7 @@
 // recovered and taken part in a complete new round.
 //
 // An unavailable member blocks all groups, because it may be accepting writes as a fallback replica.
+// Meanwhile, the Shrinker frees the space of expired values.
 //
 // # Ring changes
 //
@@ -54,6 +55,7 @@
 //   - collector.go: scheduling of rounds, and removal of collected objects
 //   - round.go: the coordinator's side of a round
 //   - handler.go: the participant's side
+//   - shrinker.go: expiry markers, while rounds are blocked
 //   - messages.go: the wire format
 //   - status.go: what operators see
 package gc

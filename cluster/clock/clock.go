@@ -14,6 +14,8 @@ package clock
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -106,6 +108,32 @@ func (c *Clock) ConfirmedOrOwn() time.Time {
 		return c.Now()
 	}
 	return c.wall()
+}
+
+// Earliest returns a time that has certainly passed, for actions that destroy expired data: the earliest of
+// the cluster time and the wall clocks of all members that respond. It fails unless a majority has once
+// confirmed the cluster time and another member responds, so no single clock decides. It takes up to readTimeout.
+func (c *Clock) Earliest(ctx context.Context) (time.Time, error) {
+	if !c.state.Load().confirmed {
+		return time.Time{}, errors.New("no majority of the members has confirmed the time: start more members, and check their clocks")
+	}
+	elapsed := time.Since(c.origin)
+	peers := c.reachablePeers(c.cluster.Layout())
+	results := make(chan *peerReading, len(peers))
+	for _, id := range peers {
+		go func() { results <- c.readPeer(ctx, id) }()
+	}
+	var bases []time.Time
+	for range peers {
+		if peer := <-results; peer != nil {
+			bases = append(bases, peer.wall.earliest)
+		}
+	}
+	if len(bases) == 0 {
+		return time.Time{}, errors.New("no other member responds to confirm the time: check the connections to the other nodes")
+	}
+	bases = append(bases, c.readOwn().earliest, c.state.Load().base)
+	return slices.MinFunc(bases, time.Time.Compare).Add(elapsed), nil
 }
 
 // Await compares the clocks if it has never done so, or if the wall clock has jumped since: the machine may
