@@ -12,9 +12,12 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// shrinkBatchSize is how many objects ShrinkExpired reads with one iterator. An open iterator keeps
-// compactions from freeing space, so none stays open during a pause.
-const shrinkBatchSize = 256
+// The limits of what ShrinkExpired reads with one iterator. An open iterator keeps compactions from
+// freeing space, so none stays open during a pause.
+const (
+	shrinkBatchSize    = 256    // objects with values
+	maxSkippedPerBatch = 16_384 // queue entries of tombstones and markers
+)
 
 // GroupsToShrink returns, in order, the groups that may have values which have expired by cutoff, and in
 // which garbage collection is overdue: it has not reached an object that has waited since overdueSince.
@@ -86,17 +89,19 @@ type shrinkPass struct {
 	progress  removalProgress
 }
 
-// shrinkBatch handles the next shrinkBatchSize objects that have values, and reports whether others may remain.
+// shrinkBatch handles the next entries of the queue, and reports whether others may remain.
 func (p *shrinkPass) shrinkBatch() (more bool, err error) {
 	visited := 0
+	skipped := 0
 	err = p.gc.db.scan(p.remaining, func(dbKey, entry []byte) error {
-		if !record.GCEntryMayHaveValues(entry) {
-			return nil
-		}
-		if visited == shrinkBatchSize {
+		if visited == shrinkBatchSize || skipped == maxSkippedPerBatch {
 			p.remaining = &util.Range{Start: bytes.Clone(dbKey), Limit: p.remaining.Limit}
 			more = true
 			return errStopScan
+		}
+		if !record.GCEntryMayHaveValues(entry) {
+			skipped++
+			return nil
 		}
 		visited++
 		return p.progress.add(p.shrinkEntry(dbKey))

@@ -3,6 +3,7 @@ package gc
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -91,8 +92,8 @@ func (s *Shrinker) Run(ctx context.Context) {
 // shrink makes one pass over the groups in which garbage collection is overdue.
 func (s *Shrinker) shrink(ctx context.Context, start time.Time) error {
 	layout := s.config.Members.Layout()
-	if layout == nil {
-		return nil
+	if layout == nil || len(layout.AllMembers()) == 1 {
+		return nil // the rounds of a single node wait for nobody
 	}
 	overdueSince := unixNanos(start.Add(-overdueIntervals * s.config.Interval))
 	cutoff := unixNanos(start.Add(-cutoffLag))
@@ -115,6 +116,9 @@ func (s *Shrinker) shrink(ctx context.Context, start time.Time) error {
 		return err
 	}
 	cutoff = min(cutoff, unixNanos(earliest))
+	if skew := start.Sub(earliest); skew > maxClockSkew {
+		failure = fmt.Errorf("the clock of a member is %s behind the cluster time: fix the clock that GET /v1/cluster/health names", skew.Round(time.Second))
+	}
 
 	task := s.config.Throttle.Begin(pacing.Maintenance)
 	throttle := func(objects int) error { return task.YieldForWrite(ctx, objects, 0) }
