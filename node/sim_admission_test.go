@@ -151,6 +151,24 @@ func TestWaitingUploadsLeaveMemoryForOthers(t *testing.T) {
 	})
 }
 
+func TestUploadLeavesMemoryForItsOwnUser(t *testing.T) {
+	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+		a.addUser("other", "write *")
+		shop := a.addUser("shop", "write *")
+		a.ok("n1", http.MethodPut, "kv/b/page", randomDocument(1, 30_000), shop...)
+		a.pretendBacklog(admission.StopsLarge, "n1")
+		var upload sync.WaitGroup
+		defer upload.Wait()
+		upload.Go(func() { a.call("n1", http.MethodPut, "kv/files/large", randomDocument(1, 13<<20), shop...) })
+		time.Sleep(time.Second)
+
+		second := a.call("n1", http.MethodPut, "kv/files/second", randomDocument(1, 1<<20), shop...)
+		require.Equal(t, 1, a.limitRejections("n1")["request_memory"], "the share must be full: %s", second.Detail)
+		a.ok("n1", http.MethodPut, "kv/b/k", randomDocument(1, 8000), shop...)
+		a.ok("n1", http.MethodGet, "kv/b/page", "", shop...)
+	})
+}
+
 // n1 has no backlog itself, and with five nodes it need not be a replica.
 func TestWriteThatCannotStartIsNotApplied(t *testing.T) {
 	large := randomDocument(1, 20<<10)

@@ -17,11 +17,12 @@ type Budget struct {
 	limit  int64
 	used   int64
 	held   int64 // the part of used that belongs to callers blocked in Acquire
-	excess int64 // the part of used that accounts hold beyond their fair share
+	excess int64 // the part of used that accounts hold beyond their fair share, including borrowed
 	closed bool
 
 	headroom     int64 // see NewWithHeadroom
 	headroomBase int64 // where the headroom begins while the limit is overdrawn
+	borrowed     int64 // the part of the headroom that accounts hold
 }
 
 // New returns a budget of limit bytes.
@@ -32,7 +33,7 @@ func New(name string, limit int64) *Budget {
 }
 
 // NewWithHeadroom is New for a budget in which large requests cannot starve modest ones. Those may use an
-// eighth of the limit on top of it and of any overdraft. Accounts have their fair shares instead.
+// eighth of the limit on top of it and of any overdraft. Accounts divide it by the rule of IsFairShare.
 func NewWithHeadroom(name string, limit int64) *Budget {
 	b := New(name, limit)
 	b.headroom = limit / 8
@@ -73,7 +74,7 @@ func (b *Budget) admit(n, before, later int64) bool {
 	// Grants from the headroom never raise its base, which bounds them.
 	b.headroomBase = min(b.headroomBase, used)
 	isModest := before+n+later <= maxModestRequest
-	return isModest && used+n <= max(b.limit, b.headroomBase)+b.headroom
+	return isModest && used+n <= max(b.limit, b.headroomBase)+b.headroom-b.borrowed
 }
 
 // Account tracks the memory of one user's requests. Together they may hold less than remains free:
@@ -81,11 +82,15 @@ func (b *Budget) admit(n, before, later int64) bool {
 // alone in its account may exceed that, or large values could never be read or written. The excess
 // does not count against other users, so there is always room for them.
 //
+// Modest requests borrow from the headroom before they use that share. So they and a large request of
+// the same user do not get each other refused.
+//
 // The zero value is ready to use. An account must be used with only one budget, whose lock guards
 // it.
 type Account struct {
-	used   int64
-	excess int64 // of used
+	used     int64
+	excess   int64 // of used
+	borrowed int64 // from the headroom, in addition to used
 }
 
 // tryAcquireFor is TryAcquire for a share, which may have an account.
@@ -95,12 +100,44 @@ func (b *Budget) tryAcquireFor(s *Share, n, later int64) (taken int64, ok bool) 
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.admitShare(s, n, later) {
+	if b.canBorrow(s, n, later) {
+		b.borrow(s, n)
+		return n, true
+	}
+	// A share that outgrows the headroom leaves it, or large requests of unknown size would fill it.
+	moved := s.borrowed
+	if !b.admitShare(s, moved+n, later) {
 		b.rejections.Add(1)
 		return 0, false
 	}
-	b.charge(s, n)
+	b.borrow(s, -moved)
+	b.charge(s, moved+n)
 	return n, true
+}
+
+// canBorrow reports whether a share may have n more bytes from its account's part of the headroom. The
+// caller holds mu.
+func (b *Budget) canBorrow(s *Share, n, later int64) bool {
+	request := s.usage()
+	if s.account == nil || request.guaranteed || request.total()+n+later > maxModestRequest {
+		return false
+	}
+	withoutAccount := max(0, b.used-b.excess-max(b.limit, b.headroomBase))
+	free := b.headroom - b.borrowed - withoutAccount
+	return n <= free && IsFairShare(int(s.account.borrowed), int(n), int(free))
+}
+
+// borrow is charge for bytes of the headroom. The caller holds mu.
+func (b *Budget) borrow(s *Share, n int64) {
+	if n == 0 {
+		return // the share may have no account
+	}
+	s.borrowed += n
+	s.usage().borrowed += n
+	s.account.borrowed += n
+	b.borrowed += n
+	b.excess += n
+	b.used += n
 }
 
 // admitShare is admit for a share. Its siblings are not other requests: if they counted as such, a
@@ -109,7 +146,7 @@ func (b *Budget) admitShare(s *Share, n, later int64) bool {
 	if s.usage().guaranteed {
 		return true
 	}
-	before := s.usage().total
+	before := s.usage().charged
 	a := s.account
 	if a == nil {
 		return b.admit(n, before, later)
@@ -125,7 +162,7 @@ func (b *Budget) admitShare(s *Share, n, later int64) bool {
 
 // charge adds n bytes, which may be negative, to a share's request and account. The caller holds mu.
 func (b *Budget) charge(s *Share, n int64) {
-	s.usage().total += n
+	s.usage().charged += n
 	a := s.account
 	if a == nil {
 		b.used += n
@@ -136,7 +173,7 @@ func (b *Budget) charge(s *Share, n int64) {
 	fair := (b.limit - others - 1) / 2 // Just below half, so that canGrant still admits a second large request.
 	// What was within the fair share stays so when others take more.
 	excess := max(0, a.used+n-max(fair, counted))
-	if n < 0 {
+	if n <= 0 {
 		excess = max(0, a.excess+n)
 	}
 	b.excess += excess - a.excess
@@ -151,7 +188,8 @@ func (b *Budget) releaseFor(s *Share) {
 		return
 	}
 	b.mu.Lock()
-	b.charge(s, -s.Taken)
+	b.charge(s, s.borrowed-s.Taken)
+	b.borrow(s, -s.borrowed)
 	b.freed.Broadcast()
 	b.mu.Unlock()
 }
@@ -187,17 +225,21 @@ func (b *Budget) Release(n int64) {
 
 // Share is one request's reservation in a Budget. It is not safe for concurrent use.
 type Share struct {
-	budget  *Budget
-	account *Account      // nil = none
-	request *requestUsage // nil until it is needed; guarded by budget.mu
-	Taken   int64         // read-only
+	budget   *Budget
+	account  *Account      // nil = none
+	request  *requestUsage // nil until it is needed; guarded by budget.mu
+	Taken    int64         // read-only
+	borrowed int64         // the part of Taken that is from the headroom; 0 without an account
 }
 
 // requestUsage is common to all shares of one request. The budget's lock guards it.
 type requestUsage struct {
-	total      int64 // bytes
+	charged    int64 // bytes; see Budget.charge
+	borrowed   int64 // bytes; see Budget.borrow
 	guaranteed bool  // see NewGuaranteedShare
 }
+
+func (u *requestUsage) total() int64 { return u.charged + u.borrowed }
 
 // usage returns the usage of the share's request. The caller holds the budget's lock.
 func (s *Share) usage() *requestUsage {
@@ -239,7 +281,7 @@ func (s *Share) RequestTotal() int64 {
 	}
 	s.budget.mu.Lock()
 	defer s.budget.mu.Unlock()
-	return s.usage().total
+	return s.usage().total()
 }
 
 // TryGrow extends the share to a total of bytes without blocking, and reports whether it could. A nil
@@ -264,7 +306,7 @@ func (s *Share) GrowBlocking(bytes int64) bool {
 		return false
 	}
 	s.budget.mu.Lock()
-	s.usage().total += bytes - s.Taken
+	s.usage().charged += bytes - s.Taken
 	s.budget.mu.Unlock()
 	s.Taken = bytes
 	return true

@@ -177,3 +177,56 @@ func TestHeadroomIsForModestRequests(t *testing.T) {
 		assert.EqualValues(t, limit+limit/8, b.Used(), "without an overdraft")
 	}
 }
+
+func TestLargeAndModestRequestsOfOneAccount(t *testing.T) {
+	for _, sizes := range [][]int64{{52 << 20, 32_000}, {200 << 20, maxModestRequest}, {32_000, 52 << 20}} {
+		b := NewWithHeadroom("test", 96<<20)
+		var account Account
+		first := b.NewShareFor(&account)
+		second := b.NewShareFor(&account)
+		require.True(t, first.TryGrow(sizes[0]), sizes)
+		require.True(t, second.TryGrow(sizes[1]), sizes)
+		assert.Equal(t, sizes[0]+sizes[1], b.Used())
+
+		first.Release()
+		second.Release()
+		assert.Zero(t, account, sizes)
+		assert.Zero(t, b.used, sizes)
+		assert.Zero(t, b.excess, sizes)
+		assert.Zero(t, b.borrowed, sizes)
+	}
+}
+
+// fill adds modest requests until one is refused, and returns their bytes.
+func fill(b *Budget, a *Account) (total int64) {
+	for {
+		share := b.NewShareFor(a)
+		if !share.TryGrow(64 << 10) {
+			return total
+		}
+		total += share.Taken
+	}
+}
+
+// I11, I16: no user takes all of the headroom, and it does not grow with their number.
+func TestAccountsDivideTheHeadroom(t *testing.T) {
+	b := NewWithHeadroom("test", 96<<20)
+	large := b.NewShare()
+	require.True(t, large.TryGrow(200<<20))
+
+	assert.EqualValues(t, 6<<20, fill(b, new(Account)))
+	assert.EqualValues(t, 3<<20, fill(b, new(Account)))
+	assert.EqualValues(t, 3<<20, fill(b, nil))
+	assert.Zero(t, fill(b, new(Account)))
+}
+
+func TestLargeRequestsStayOutOfTheHeadroom(t *testing.T) {
+	b := NewWithHeadroom("test", 96<<20)
+	var account Account
+	declared := b.NewShareFor(&account)
+	require.True(t, declared.TryGrowToward(64<<10, 4<<20))
+	undeclared := b.NewShareFor(&account)
+	require.True(t, undeclared.TryGrow(maxModestRequest))
+	require.True(t, undeclared.TryGrow(4<<20))
+	assert.Equal(t, Account{used: declared.Taken + undeclared.Taken}, account)
+}
