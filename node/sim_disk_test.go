@@ -61,7 +61,9 @@ func TestNodeWithHungDiskKeepsResponding(t *testing.T) {
 
 // F34: a node that cannot reopen its store looks dead, but returns with its data.
 func TestNodeWithFailingDiskIsNotRemoved(t *testing.T) {
-	withAPI(t, []string{"set auto-remove=20s", "cluster 4", "fail-disk n4", "wait 5s"}, func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"set auto-remove=20s", "cluster 4", "fail-disk n4"}, func(t *testing.T, a *apiTest) {
+		require.ErrorIs(t, a.s.hosts[3].running().store.PutMeta("note", []byte("x")), storage.ErrFailed)
+		a.do("wait 5s")
 		wantDiskFailed := func(want bool) {
 			for _, h := range a.s.hosts[:3] {
 				seen, _ := h.running().members.Node(a.s.hosts[3].id)
