@@ -74,6 +74,7 @@ const (
 	flagHasData                  // a member of its ring has held a key at some time
 	flagOutOfService             // see Membership.OutOfService
 	flagDiskFailed               // see Node.DiskFailed
+	flagDiskSuspect              // see Node.DiskSuspect
 )
 
 var (
@@ -91,6 +92,7 @@ func (m *nodeMeta) wantsToJoin() bool         { return m.Flags&flagWantsToJoin !
 func (m *nodeMeta) hasData() bool             { return m.Flags&flagHasData != 0 }
 func (m *nodeMeta) isOutOfService() bool      { return m.Flags&flagOutOfService != 0 }
 func (m *nodeMeta) hasFailedDisk() bool       { return m.Flags&flagDiskFailed != 0 }
+func (m *nodeMeta) hasSuspectDisk() bool      { return m.Flags&flagDiskSuspect != 0 }
 
 func (m *nodeMeta) setFlag(flag uint8, on bool) {
 	m.Flags &^= flag
@@ -198,6 +200,11 @@ func (m *Membership) SetDraining() {
 // SetDiskFailed announces that this node is about to leave because of its disk.
 func (m *Membership) SetDiskFailed() {
 	m.table.updateOwnMeta(func(own *nodeMeta) { own.setFlag(flagDiskFailed, true) })
+}
+
+// SetDiskSuspect announces whether writes to this node's disk seem to hang or fail.
+func (m *Membership) SetDiskSuspect(suspect bool) {
+	m.table.updateOwnMeta(func(own *nodeMeta) { own.setFlag(flagDiskSuspect, suspect) })
 }
 
 // updateOwnMeta changes this node's metadata and announces it. change runs with mu held.

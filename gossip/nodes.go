@@ -36,6 +36,7 @@ type Node struct {
 	Health      string // Alive, Unreachable or Dead
 	Draining    bool   // shutting down, or stopped cleanly
 	DiskFailed  bool   // it has left because of its disk, and returns when it can reopen its store
+	DiskSuspect bool   // writes to its disk seem to hang or fail
 	Member      bool   // in the Members of the current layout
 	Joining     bool   // not a member yet, but will be after the ring change in progress
 	WantsToJoin bool   // asks to become a member: it was never in a ring, or was removed automatically
@@ -198,6 +199,7 @@ func (e *entry) snapshot(id ring.NodeID) *nodeState {
 			Weight:        int(e.meta.Weight),
 			Draining:      e.meta.isDraining(),
 			DiskFailed:    e.meta.hasFailedDisk(),
+			DiskSuspect:   e.meta.hasSuspectDisk(),
 			LayoutVersion: e.meta.LayoutVersion,
 			WantsToJoin:   e.meta.wantsToJoin(),
 			Secret:        e.meta.fingerprints(),

@@ -45,7 +45,7 @@ func (l *impairmentList) addRefusal(err error, affects ...string) {
 		l.add(api.CauseDiskFull, err.Error(), affects...)
 	case errors.Is(err, storage.ErrStalled):
 		l.add(api.CauseDiskStalled, err.Error()+diskAdvice, affects...)
-	case errors.Is(err, storage.ErrFailed):
+	case errors.Is(err, storage.ErrFailed), errors.Is(err, storage.ErrProbeFailed):
 		l.add(api.CauseDiskFailed, err.Error()+diskAdvice, affects...)
 	case errors.Is(err, replica.ErrCompactionBehind):
 		l.add(api.CauseCompactionBehind, err.Error()+compactionAdvice, affects...)
@@ -138,8 +138,14 @@ func (in *instance) addReplicaImpairments(list *impairmentList, layout *ring.Lay
 	list.addRefusal(local.CheckWritable(), api.AffectsWrites, api.AffectsLinearizable)
 	list.addRefusal(local.CheckCanVote(layout), api.AffectsLinearizable)
 
-	// Such a store can neither record a vote nor adopt new settings and users.
-	list.addRefusal(in.store.Healthy(), api.AffectsChanges, api.AffectsClients)
+	if err := in.checkDisk(); err != nil {
+		// Such a store can neither record a vote nor adopt new settings and users.
+		list.addRefusal(err, api.AffectsWrites, api.AffectsLinearizable, api.AffectsChanges)
+		// If all nodes have the fault, they must stay ready for reads.
+		if local.CheckReadable() != nil || in.regionHasWorkingDisk(layout) {
+			list.addRefusal(err, api.AffectsClients)
+		}
+	}
 	if in.topology.IsAbstaining(layout) {
 		list.add(api.CauseAbstaining, abstainingMessage, api.AffectsChanges)
 	}

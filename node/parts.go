@@ -257,6 +257,7 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		Backlog:           in.store.Backlog,
 		PeerBacklogs:      &in.peerBacklogs,
 		CannotConnect:     in.cannotConnect,
+		HasBetterDisk:     in.hasBetterDisk,
 		LosesLargePackets: in.client.LosesLargePackets,
 
 		Replicated: func(to ring.NodeID, sentAt time.Time, err error) {
@@ -271,8 +272,8 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 
 // freshness makes reads from a single replica prefer other nodes while this one may be missing writes.
 func (in *instance) freshness(group ring.ReplicaGroup) message.Freshness {
-	if in.store.Healthy() != nil {
-		return message.Restarted // it refuses all writes, as if it were down
+	if in.checkDisk() != nil {
+		return message.Restarted // it misses all writes, as if it were down
 	}
 	return in.repairer.Freshness(group)
 }

@@ -8,13 +8,16 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -76,6 +79,75 @@ func TestReadsContinueWhileAllDisksStallWrites(t *testing.T) {
 		a.want("gets n2 k 4", "4 times v")
 		require.Regexp(t, "^Unavailable: quorum writes fail", a.healthSeenBy("n1").Message)
 	})
+}
+
+// I22: a Kubernetes Service routes only to ready nodes.
+func TestNodesStayReadyIfAllDisksHaveOneFault(t *testing.T) {
+	for name, test := range map[string]struct {
+		fault     string
+		withWrite bool
+	}{
+		"probes hang":   {fault: "hang-disk all"},
+		"probes fail":   {fault: "fail-disk all"},
+		"journals hang": {fault: "hang-disk all", withWrite: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAPI(t, nil, func(t *testing.T, a *apiTest) {
+				r := newGrayRun(a, 1)
+				r.setUp(3)
+				a.do("wait 3m", test.fault) // after the background work for the first writes
+				nodes := a.s.namesOfRunning()
+				if test.withWrite {
+					for _, node := range nodes {
+						a.call(node, http.MethodPut, "kv/lww/k?timeout=100ms", "1")
+					}
+				}
+				for i := range 40 {
+					time.Sleep(grayDetectionTime / 40)
+					bucket := grayBuckets[i%len(grayBuckets)].name
+					for _, node := range nodes {
+						a.ok(node, http.MethodGet, "kv/"+bucket+"/n1-0", "", "Rondo-Require-Ready", "true")
+					}
+				}
+				require.Regexp(t, "^Unavailable: .* the disks of n1, n2 and n3 are", a.healthSeenBy("n1").Message)
+			})
+		})
+	}
+}
+
+func TestFailedProbesRefuseNoRequest(t *testing.T) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		r := newGrayRun(a, 1)
+		r.setUp(3)
+		for _, h := range a.s.hosts {
+			h.disk.Inject(func(op memdisk.Op, fd leveldb.FileDesc) error {
+				if op == memdisk.OpSync && fd.Zero() {
+					return syscall.EIO
+				}
+				return nil
+			})
+			time.Sleep(grayDetectionTime)
+			require.Error(t, h.running().store.CheckProbes())
+			r.wantRequestsToSucceed("only probes fail")
+			a.ok(h.name, http.MethodPut, "kv/lww/k?w=all&dw=all", "1")
+		}
+	})
+}
+
+// Only the probes know of the fault when the write arrives.
+func TestIdleNodeWithHungDiskLeavesWorkToOthers(t *testing.T) {
+	for _, bucket := range grayBuckets {
+		t.Run(bucket.name, func(t *testing.T) {
+			withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+				a.createBucket("b", bucket.settings)
+				leader := a.owners("b", "k")[0]
+				a.ok(leader, http.MethodPut, "kv/b/k", grayValue)
+				a.do("wait 3m", "hang-disk "+leader, "wait 8s")
+				require.Equal(t, http.StatusServiceUnavailable, a.callPath(leader, http.MethodGet, "/readyz", "").Status)
+				a.ok(leader, http.MethodPut, "kv/b/k", grayValue)
+			})
+		})
+	}
 }
 
 func TestSingleReplicaReadsAvoidAStalledDisk(t *testing.T) {

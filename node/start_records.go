@@ -50,7 +50,7 @@ func (r *startRecords) RecordPeerStarts(of ring.NodeID, starts []uint64) (uint64
 	isNewer := len(starts) > 0 && starts[0]>>32 >= recorded>>32 && starts[0] != recorded
 	_, isKnown := r.node.members.PeerAddrOf(of) // nothing is kept for unknown nodes
 	// Waiting for a stalled disk would keep the peer from connecting, and from learning of the stall.
-	if err == nil && isKnown && isNewer && r.node.store.Healthy() == nil {
+	if err == nil && isKnown && isNewer && r.node.checkDisk() == nil {
 		err = r.node.store.PutMeta(key, binary.BigEndian.AppendUint64(nil, starts[0]))
 		if err == nil {
 			return starts[0], nil

@@ -50,6 +50,10 @@ type Config struct {
 	// is the last choice for every task. It must not block, and may be nil.
 	LosesLargePackets func(ring.NodeID) bool
 
+	// HasBetterDisk reports whether the probes of this node's disk fail, and those of another node do not.
+	// It must be cheap, and may be nil.
+	HasBetterDisk func(ring.NodeID) bool
+
 	// Backlog returns the compaction backlog of Local, and must be cheap. PeerBacklogs has those of the
 	// other nodes. nil means that there are none.
 	Backlog      func() admission.Backlog
@@ -152,6 +156,9 @@ func (c *Config) validate() error {
 	}
 	if c.LosesLargePackets == nil {
 		c.LosesLargePackets = func(ring.NodeID) bool { return false }
+	}
+	if c.HasBetterDisk == nil {
+		c.HasBetterDisk = func(ring.NodeID) bool { return false }
 	}
 	if c.ResolveLock == nil {
 		c.ResolveLock = func(ring.Key, register.TxnID, bool) {}

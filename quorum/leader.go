@@ -172,10 +172,13 @@ func (l *Linearizable) awaitSilence(ctx context.Context, lease *Lease, leader ri
 }
 
 // checkCanLead returns an error if this node cannot lead, because its own replica would not count:
-// it may have lost data or promises.
+// it may have lost data or promises, or its disk fails its probes.
 func (l *Linearizable) checkCanLead(t *target) error {
 	if err := l.c.store.CheckRecovered(t.replicaGroup()); err != nil {
 		return err
+	}
+	if l.c.betterDisksFormQuorum(t) {
+		return errDiskSuspect
 	}
 	return l.c.replica.CheckCanVote(t.layout)
 }

@@ -43,9 +43,9 @@ func protocolFor(settings *request.Bucket) writeProtocol {
 type leaderless struct{}
 
 // role makes a recovering owner defer to the others, because it may have lost the versions that the
-// write must replace. So does an owner whose compactions are far behind theirs.
+// write must replace. So does an owner whose compactions are far behind theirs, or whose disk fails its probes.
 func (leaderless) role(c *Coordinator, t *target) coordinatorRole {
-	defers := c.store.CheckRecovered(t.replicaGroup()) != nil || c.admission.prefersOtherOwner(t)
+	defers := c.store.CheckRecovered(t.replicaGroup()) != nil || c.admission.prefersOtherOwner(t) || c.betterDisksFormQuorum(t)
 	if defers && c.hasOtherCoordinator(t, time.Now()) {
 		return roleLastResort
 	}

@@ -41,6 +41,18 @@ func (c *Coordinator) checkUsable(t *target, id ring.NodeID, now time.Time, use 
 	return nil
 }
 
+// betterDisksFormQuorum reports whether this node's disk would probably hang or fail a write that other
+// owners can complete without it.
+func (c *Coordinator) betterDisksFormQuorum(t *target) bool {
+	var better tally.Set
+	for i, id := range t.replicas {
+		if c.config.HasBetterDisk(id) && c.checkUsable(t, id, time.Now(), replica.ForWrite) == nil {
+			better |= 1 << i
+		}
+	}
+	return better != 0 && t.need.Shortfall(better) == 0
+}
+
 // hasOtherCoordinator reports whether another owner could coordinate a client's write now.
 func (c *Coordinator) hasOtherCoordinator(t *target, now time.Time) bool {
 	for i := range t.countedOwners().All() {

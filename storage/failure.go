@@ -106,22 +106,28 @@ func (s *Store) Healthy() error {
 // diskProbeInterval is the time between probes of the disk.
 const diskProbeInterval = 2 * time.Second
 
-// probeDisk uses the journal regularly, so that Healthy reports a hung or failing disk before a client
-// meets it. Only the time in system calls counts as a stall, not waiting for a flush.
+// probeDisk finds a hung or failing disk before a client meets it.
 func (d *database) probeDisk() {
 	for d.sleep(diskProbeInterval) {
-		// An fsync with nothing to write may not reach the device.
-		if d.disk.IsIdle() && !d.volume.isLow() {
-			var batch leveldb.Batch
-			recovery.PutSyncRecord(&batch, d.disk)
-			if err := d.write(&batch); err != nil {
-				d.log.Debug("cannot write the probe of the disk", "error", err)
-			}
-		}
-		if err := d.disk.Probe(); err != nil {
-			return // the disk has reported its failure, which lasts until the store is reopened
-		}
+		d.disk.Probe()
 	}
+}
+
+// CheckProbes returns an error that wraps ErrWritesStalled or ErrProbeFailed if test writes have been
+// hanging or failing for some seconds. That is only a forecast: unlike an error of Healthy, it is no reason
+// to refuse a request. It never blocks.
+func (s *Store) CheckProbes() error {
+	err := s.db.disk.CheckProbes()
+	if err != nil && disk.IsFull(err) && s.db.volume.isLow() {
+		return nil // the disk works, and DiskSpace.CheckRoom reports that it is full
+	}
+	return err
+}
+
+// IsDiskSuspect reports whether Healthy or CheckProbes fails, or may soon. If a fault begins on several
+// nodes at once, this is true on all of them two seconds before any reports a stall. It never blocks.
+func (s *Store) IsDiskSuspect() bool {
+	return s.db.disk.ProbeDelay() >= time.Second || s.Healthy() != nil
 }
 
 // CheckDirectory returns an error that wraps ErrDirectoryLost if the data directory was emptied or replaced

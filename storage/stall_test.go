@@ -2,6 +2,8 @@ package storage
 
 import (
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,24 +65,29 @@ func TestIdleStoreNoticesDiskFaults(t *testing.T) {
 		live.Hang()
 		for range 10 {
 			time.Sleep(7100 * time.Millisecond)
-			assert.ErrorIs(t, s.Healthy(), ErrStalled)
+			assert.ErrorIs(t, s.CheckProbes(), ErrStalled)
+			assert.NoError(t, s.Healthy())
 		}
 		live.Resume()
 		synctest.Wait()
+		assert.NoError(t, s.CheckProbes())
+
+		repair := live.Inject(func(memdisk.Op, storage.FileDesc) error { return syscall.ENOSPC })
+		time.Sleep(7100 * time.Millisecond)
+		assert.ErrorIs(t, s.CheckProbes(), ErrProbeFailed)
 		assert.NoError(t, s.Healthy())
 
 		live.SetCapacity(live.Used() + 200)
-		time.Sleep(time.Minute)
-		assert.True(t, s.Stats().Full)
-		live.SetCapacity(0)
 		time.Sleep(2 * spaceCheckInterval)
-		assert.False(t, s.Stats().Full)
-		assert.NoError(t, s.Healthy(), "probes must not use the reserve")
+		assert.True(t, s.Stats().Full)
+		assert.NoError(t, s.CheckProbes(), "a full disk is not a failing one")
 
-		live.FailSync(storage.TypeJournal, 1)
-		time.Sleep(diskProbeInterval + time.Second)
-		assert.ErrorIs(t, s.Healthy(), ErrFailed)
-		assert.ErrorIs(t, s.Close(), ErrFailed)
+		repair()
+		live.SetCapacity(0)
+		time.Sleep(2 * diskProbeInterval)
+		assert.False(t, s.Stats().Full)
+		assert.NoError(t, s.CheckProbes())
+		mustClose(t, s)
 	})
 }
 
@@ -98,18 +105,21 @@ func TestWritePauseIsNoStallAndHidesNone(t *testing.T) {
 			return nil
 		})
 		var writer sync.WaitGroup
+		var finished atomic.Bool
 		writer.Go(func() {
+			defer finished.Store(true)
 			for range 4 {
 				assert.NoError(t, s.PutMeta("large", make([]byte, s.cfg.WriteBuffer)))
 			}
 		})
 		time.Sleep(time.Minute)
-		assert.False(t, s.db.disk.IsIdle(), "the writer must be waiting")
+		assert.False(t, finished.Load(), "the writer must be waiting")
+		assert.NoError(t, s.CheckProbes())
 		assert.NoError(t, s.Healthy())
 
 		live.Hang()
 		time.Sleep(8 * time.Second)
-		assert.ErrorIs(t, s.Healthy(), ErrStalled)
+		assert.ErrorIs(t, s.CheckProbes(), ErrStalled)
 		live.Resume()
 		close(flush)
 		writer.Wait()

@@ -36,6 +36,9 @@ var (
 	// ErrWritesStalled is an ErrStalled during which reads still work.
 	ErrWritesStalled = disk.ErrWritesStalled
 
+	// ErrProbeFailed means that the disk fails test writes; see Store.CheckProbes.
+	ErrProbeFailed = disk.ErrProbeFailed
+
 	// ErrLocked means that this process or another one is using the data directory.
 	ErrLocked = disk.ErrLocked
 

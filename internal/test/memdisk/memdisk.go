@@ -153,6 +153,9 @@ func (d *Disk) SyncDir() error {
 	return nil
 }
 
+// Probe is an OpSync of no file: it meets the faults, and makes nothing durable.
+func (d *Disk) Probe() error { return d.checkFaults(OpSync, storage.FileDesc{}) }
+
 // Room returns the free space and the capacity in bytes. The capacity is 0 if there is no limit.
 func (d *Disk) Room() (free, total int64, err error) {
 	d.mu.Lock()

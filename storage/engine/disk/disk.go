@@ -80,6 +80,8 @@ type Disk struct {
 	otherSyncs   histogram     // latency of fsyncs of tables, manifests, the directory and probes
 	journalOps   stallDetector // operations on journals; other fsyncs may be slow, and no request waits for them
 	readOps      stallDetector // reads of tables
+
+	probes atomic.Pointer[probeState] // nil from the success of a probe until the next one begins
 }
 
 // New returns a disk that stores its data in files. It calls report with the first failure, with

@@ -12,6 +12,9 @@ var (
 	// database is reopened.
 	ErrFailed = errors.New("store has failed and refuses writes")
 
+	// ErrProbeFailed means that Disk.Probe gets errors. The data is intact, and nothing is rejected.
+	ErrProbeFailed = errors.New("the disk fails test writes")
+
 	// ErrCorrupt means that stored data differs from what was written.
 	ErrCorrupt = errors.New("stored data is corrupt")
 

@@ -11,11 +11,15 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
+// probeName is the file that Files.Probe writes. goleveldb ignores it.
+const probeName = "PROBE"
+
 // Files is a storage.Storage for the files of a database in a directory. It can sync the directory,
 // deletes large files in the background, and restores those that another program has deleted.
 type Files struct {
 	storage.Storage
 	dir     *os.File // stays open, so that a sync never fails for lack of file descriptors
+	probe   *os.File // likewise
 	deleter *fileDeleter
 
 	mu         sync.Mutex // guards the fields below
@@ -38,11 +42,24 @@ func OpenFiles(path string, onError func(error)) (*Files, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close(), files.Close())
 	}
-	return &Files{Storage: files, dir: dir, deleter: deleter, restorable: map[storage.FileDesc]*restorableFile{}}, nil
+	probe, err := os.OpenFile(filepath.Join(path, probeName), os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		deleter.close()
+		return nil, errors.Join(fmt.Errorf("open database files: %w", err), dir.Close(), files.Close())
+	}
+	return &Files{Storage: files, dir: dir, probe: probe, deleter: deleter, restorable: map[storage.FileDesc]*restorableFile{}}, nil
 }
 
 // SyncDir syncs the directory entries of the files.
 func (f *Files) SyncDir() error { return syncOpenDir(f.dir) }
+
+// Probe overwrites one byte and syncs it. An fsync with nothing to write may not reach the device.
+func (f *Files) Probe() error {
+	if _, err := f.probe.WriteAt([]byte{0}, 0); err != nil {
+		return err
+	}
+	return f.probe.Sync()
+}
 
 // Remove deletes a file. It removes large files in the background.
 func (f *Files) Remove(fd storage.FileDesc) error {
@@ -69,7 +86,7 @@ func (f *Files) Close() error {
 	for fd := range f.restorable {
 		err = errors.Join(err, f.release(fd))
 	}
-	return errors.Join(err, f.dir.Close(), f.Storage.Close())
+	return errors.Join(err, f.probe.Close(), f.dir.Close(), f.Storage.Close())
 }
 
 // FileID distinguishes a file from a copy of it. A copy has another inode, or a later birth time if

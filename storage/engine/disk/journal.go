@@ -61,24 +61,11 @@ func (j *journal) Sync() error {
 	if j.closed || j.written.Load() == j.synced.Load() {
 		return j.disk.Failure()
 	}
-	return j.syncLocked(&j.disk.journalSyncs)
-}
 
-// probe is like Sync, but uses the disk even if everything is synced.
-func (j *journal) probe() error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.closed {
-		return nil
-	}
-	return j.syncLocked(&j.disk.otherSyncs) // one slow probe must not make an idle node look slow
-}
-
-func (j *journal) syncLocked(latencies *histogram) error {
 	slot := j.disk.journalOps.begin()
 	defer j.disk.journalOps.end(slot)
 	written := j.written.Load()
-	if err := j.disk.fsync(latencies, "sync "+j.fd.String(), j.writer.Sync); err != nil {
+	if err := j.disk.fsync(&j.disk.journalSyncs, "sync "+j.fd.String(), j.writer.Sync); err != nil {
 		return err
 	}
 	if !j.dirSynced {

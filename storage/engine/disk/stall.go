@@ -66,9 +66,3 @@ func (d *Disk) CheckStall() error {
 	}
 	return NotApplied(fmt.Errorf("%w: an operation has been running for %v", cause, duration.Round(100*time.Millisecond)))
 }
-
-// IsIdle reports whether no write is in progress, and none is left to sync.
-func (d *Disk) IsIdle() bool { return d.activeWrites.Load() == 0 && d.journalsSynced() }
-
-// Probe syncs the journals even if that is not needed, so that CheckStall and Failure are up to date.
-func (d *Disk) Probe() error { return d.eachOpenJournal((*journal).probe) }
