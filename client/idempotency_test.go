@@ -28,7 +28,7 @@ import (
 // outcome in its error covers all attempts.
 func TestIdempotentWriteRetries(t *testing.T) {
 	const (
-		busy      = `{"code":"overloaded","outcome":"not_applied"}`
+		busy      = `{"code":"contention","outcome":"not_applied"}`
 		unclear   = `{"code":"quorum_timeout","outcome":"unknown"}`
 		taken     = `{"code":"precondition_failed","outcome":"not_applied"}`
 		forgotten = `{"code":"outcome_expired","outcome":"not_applied"}`

@@ -215,9 +215,9 @@ class CompoundCallTest(ScriptedTest):
             self.assertFalse(lock.lost)
 
     def test_long_lease_does_not_prolong_the_wait(self) -> None:
-        self.script(*[problem(503, "overloaded", **{"Retry-After": "8"})] * 2)
+        self.script(*[problem(503, "writes_paused", **{"Retry-After": "8"})] * 2)
         lock = rondodb.Client("a").lock("b", "k", ttl=3600, wait=10)
-        self.assertRaisesRegex(rondodb.NotAppliedError, "overloaded", self.enterContext, lock)
+        self.assertRaisesRegex(rondodb.NotAppliedError, "writes_paused", self.enterContext, lock)
         self.assertEqual(self.fake.now, 8)
 
     def test_failed_attempt_that_may_have_taken_the_lock_is_undone(self) -> None:

@@ -79,7 +79,7 @@ func TestExportWalksAllPages(t *testing.T) {
 	f.refuse = func(*http.Request) (int, string) {
 		calls++
 		if calls%3 == 0 {
-			return 503, "overloaded"
+			return 503, "not_ready"
 		}
 		return 0, ""
 	}

@@ -156,6 +156,9 @@ func (f *fake) serve(w http.ResponseWriter, r *http.Request, body []byte) {
 	}
 	if f.refuse != nil {
 		if status, code := f.refuse(r); status != 0 {
+			if code == "overloaded" {
+				w.Header().Set("Retry-After", "60") // beyond the time limit, so that the command does not wait
+			}
 			problem(w, status, code, "the test says so", `"outcome":"not_applied"`)
 			return
 		}
