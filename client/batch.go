@@ -17,7 +17,8 @@ import (
 // Batch sends up to api.MaxBatch operations on distinct keys in one request, and returns their
 // results in order. It is not a transaction. An error applies to the whole request, and its outcome
 // to all writes. An operation that fails with a 5xx status is retried on the next node if it is a
-// get or was not applied.
+// get or was not applied. Those that are refused as overloaded are repeated until the time limit or the
+// end of ctx, and then have that refusal as their result.
 //
 // Options.TTL and Options.ContentType are defaults for operations that do not set them. In a
 // session, operations without a context use the session's. Batch refuses the options IfAbsent,
@@ -27,17 +28,12 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 		return nil, err
 	}
 	c = c.beginCall(ctx)
-	results, err := c.sendBatch(ctx, bucket, operations)
+	results, err := c.sendBatchRound(ctx, bucket, operations)
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(results, func(result api.Result) bool { return isDeadlineRefusal(&result.Problem) }) {
-		c.withoutDeadlines().retryFailed(ctx, bucket, operations, results)
-	}
-	for range len(c.nodes) - 1 {
-		if !c.retryFailed(ctx, bucket, operations, results) {
-			break
-		}
+	if !c.reportsOverload {
+		c.retryOverloadedOperations(ctx, bucket, operations, results)
 	}
 	for i, result := range results {
 		path := pathOf(bucket, string(operations[i].Key))
@@ -57,38 +53,94 @@ func isServerError(result api.Result) bool {
 	return result.Status >= http.StatusInternalServerError
 }
 
-// retryFailed resends the operations that failed with a 5xx status and are safe to retry, and
-// replaces their results. It reports whether it got new results.
-func (c *Client) retryFailed(ctx context.Context, bucket string, operations []api.Operation, results []api.Result) bool {
-	var failed []api.Operation
-	var positions []int
+// canResend reports whether an operation has failed with a 5xx status, and is safe to retry. A retry cannot
+// reorder the writes of a key, because nodes refuse a batch in which a written key appears twice.
+func canResend(o api.Operation, result api.Result) bool {
+	return isServerError(result) && (o.Get || result.Outcome == api.NotApplied)
+}
+
+func canResendAfterOverload(o api.Operation, result api.Result) bool {
+	return result.Code == api.CodeOverloaded && canResend(o, result)
+}
+
+// selectOperations returns the operations that match, and their positions.
+func selectOperations(operations []api.Operation, results []api.Result, matches func(api.Operation, api.Result) bool) (selected []api.Operation, positions []int) {
 	for i, result := range results {
-		if isServerError(result) && (operations[i].Get || result.Outcome == api.NotApplied) {
-			failed = append(failed, operations[i])
+		if matches(operations[i], result) {
+			selected = append(selected, operations[i])
 			positions = append(positions, i)
 		}
 	}
-	if len(failed) == 0 || ctx.Err() != nil {
-		return false
-	}
+	return selected, positions
+}
 
-	retried, err := c.sendBatch(ctx, bucket, failed)
-	if err == nil {
+// retryOverloadedOperations repeats the operations that were refused as overloaded, until the call's
+// deadline, and replaces their results.
+func (c *Client) retryOverloadedOperations(ctx context.Context, bucket string, operations []api.Operation, results []api.Result) {
+	for {
+		refused, positions := selectOperations(operations, results, canResendAfterOverload)
+		if len(refused) == 0 || !waitAfterOverload(ctx, c.call.deadline, minOverloadDelay) {
+			return
+		}
+		retried, err := c.sendBatchRound(ctx, bucket, refused)
+		if err != nil {
+			recordFailedResend(err, operations, results, positions)
+			return
+		}
 		for i, at := range positions {
 			results[at] = retried[i]
 		}
-		return true
 	}
-	var e *Error
-	if errors.As(err, &e) && e.Outcome != api.Unknown {
+}
+
+// sendBatchRound sends a batch, and then to each further node the operations that can be resent.
+func (c *Client) sendBatchRound(ctx context.Context, bucket string, operations []api.Operation) ([]api.Result, error) {
+	results, err := c.sendBatch(ctx, bucket, operations)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(results, func(result api.Result) bool { return isDeadlineRefusal(&result.Problem) }) {
+		c.withoutDeadlines().retryFailed(ctx, bucket, operations, results)
+	}
+	for range len(c.nodes) - 1 {
+		if !c.retryFailed(ctx, bucket, operations, results) {
+			break
+		}
+	}
+	return results, nil
+}
+
+// retryFailed resends the operations that failed with a 5xx status and are safe to retry, and
+// replaces their results. It reports whether it got new results.
+func (c *Client) retryFailed(ctx context.Context, bucket string, operations []api.Operation, results []api.Result) bool {
+	failed, positions := selectOperations(operations, results, canResend)
+	if len(failed) == 0 || ctx.Err() != nil {
 		return false
+	}
+	retried, err := c.sendBatch(ctx, bucket, failed)
+	if err != nil {
+		recordFailedResend(err, operations, results, positions)
+		return false
+	}
+	for i, at := range positions {
+		// An overloaded node can serve the operation later, even if this one cannot.
+		if results[at].Code != api.CodeOverloaded || !canResend(failed[i], retried[i]) {
+			results[at] = retried[i]
+		}
+	}
+	return true
+}
+
+// recordFailedResend updates the results at positions after the request that repeated them has failed.
+func recordFailedResend(err error, operations []api.Operation, results []api.Result, positions []int) {
+	if e, ok := errors.AsType[*Error](err); ok && e.Outcome != api.Unknown {
+		return // the earlier results still hold
 	}
 	for _, at := range positions {
 		if !operations[at].Get {
 			results[at].Outcome = api.Unknown
 		}
 	}
-	return false
 }
 
 // sendBatch makes one batch request.

@@ -102,7 +102,7 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (delet
 	defer timeout.Stop()
 
 	var progress api.BulkDeleteProgress
-	_, err = c.streamLines(ctx, Request{
+	r := Request{
 		Method: http.MethodDelete,
 		Path:   keysPath + url.PathEscape(bucket),
 		Query:  url.Values{"prefix": {prefix}},
@@ -112,6 +112,10 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (delet
 			}
 			return json.Unmarshal(line, &progress)
 		},
+	}
+	err = c.retryOverloaded(ctx, deadline, func() error {
+		_, err := c.streamLines(ctx, r)
+		return err
 	})
 	if _, isRequestError := errors.AsType[*Error](err); isRequestError {
 		return progress.Deleted, err

@@ -20,10 +20,10 @@ func (c *Client) newCall(ctx context.Context) call {
 	return call{deadline: time.Now().Add(c.timeLimit()), hasDefaultLimit: c.timeout == 0}
 }
 
-// maxWait returns how long the call may wait for a slot, so that its request still has time to succeed.
+// maxWait returns how long a call may wait for a slot or a retry, so that its request still has time to succeed.
 // Otherwise, under overload, each slot would go to a call that is about to give up.
-func (c *call) maxWait(ctx context.Context) time.Duration {
-	left := time.Until(c.deadline)
+func maxWait(ctx context.Context, callDeadline time.Time) time.Duration {
+	left := time.Until(callDeadline)
 	if deadline, ok := ctx.Deadline(); ok {
 		left = min(left, time.Until(deadline))
 	}

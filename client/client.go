@@ -108,29 +108,30 @@ type Config struct {
 
 // Client sends requests to a cluster. It is safe for concurrent use. Close drops its connections.
 type Client struct {
-	nodes         []*url.URL
-	names         []string      // nodes as strings
-	timeout       time.Duration // Config.Timeout
-	userAgent     string        // the User-Agent header
-	authorization string        // the Authorization header; "" if anonymous
-	http          *http.Client
-	transport     *http.Transport            // of http; nil with Config.Transport
-	lastReconnect *atomic.Pointer[time.Time] // see reconnect
-	pipelines     []nodePipeline             // by node; nil if pipelining is disabled
-	clocks        []nodeClock                // by node
-	omitDeadlines bool                       // see withoutDeadlines
-	about         []string                   // the value of the parameter "node", or nil; see About
-	rotation      *nodeRotation
-	locator       *regionLocator // nil if no region is preferred
-	options       Options
-	session       *session // nil outside a session
-	senders       *senderPool
-	mergeBuckets  *sync.Map // a set of names; see patchExisting
-	streaks       *streaks
-	limiters      *limiters
-	call          *call      // nil if each request is a call of its own; see beginCall
-	cleanups      *sync.Map  // has a channel for each Lock.abandon in progress, which is closed at its end
-	failovers     *sync.Pool // of *failover
+	nodes           []*url.URL
+	names           []string      // nodes as strings
+	timeout         time.Duration // Config.Timeout
+	userAgent       string        // the User-Agent header
+	authorization   string        // the Authorization header; "" if anonymous
+	http            *http.Client
+	transport       *http.Transport            // of http; nil with Config.Transport
+	lastReconnect   *atomic.Pointer[time.Time] // see reconnect
+	pipelines       []nodePipeline             // by node; nil if pipelining is disabled
+	clocks          []nodeClock                // by node
+	omitDeadlines   bool                       // see withoutDeadlines
+	reportsOverload bool                       // see WithoutOverloadRetries
+	about           []string                   // the value of the parameter "node", or nil; see About
+	rotation        *nodeRotation
+	locator         *regionLocator // nil if no region is preferred
+	options         Options
+	session         *session // nil outside a session
+	senders         *senderPool
+	mergeBuckets    *sync.Map // a set of names; see patchExisting
+	streaks         *streaks
+	limiters        *limiters
+	call            *call      // nil if each request is a call of its own; see beginCall
+	cleanups        *sync.Map  // has a channel for each Lock.abandon in progress, which is closed at its end
+	failovers       *sync.Pool // of *failover
 }
 
 // New validates the configuration and returns a client. It does not connect.
@@ -310,6 +311,17 @@ func (c *Client) With(o Options) *Client {
 func (c *Client) WithDefaultTimeout(timeout time.Duration) *Client {
 	other := *c
 	other.timeout = cmp.Or(c.timeout, min(timeout, maxTimeLimit))
+	return &other
+}
+
+// WithoutOverloadRetries returns a client that reports api.CodeOverloaded after one round through the
+// nodes, for callers that measure refusals or have their own way to wait. Calls that retry all temporary
+// errors, such as Update and Commit, still do. The result shares its connections with c.
+//
+// It is internal to Rondo, and may change in any release.
+func (c *Client) WithoutOverloadRetries() *Client {
+	other := *c
+	other.reportsOverload = true
 	return &other
 }
 

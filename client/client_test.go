@@ -172,7 +172,7 @@ func TestProblems(t *testing.T) {
 			w.WriteHeader(test.status)
 			io.WriteString(w, test.body)
 		})
-		_, err := c.Put(t.Context(), "b", "k", nil)
+		_, err := c.WithoutOverloadRetries().Put(t.Context(), "b", "k", nil)
 		var got *Error
 		if test.status == 302 {
 			assert.Error(t, err, "a redirect was followed or taken for an answer")

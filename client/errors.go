@@ -34,7 +34,7 @@ var ErrResultExpired = errors.New("the write was applied, but its resulting valu
 type Error struct {
 	api.Problem               // the node's response; From is its base URL
 	RetryAfter  time.Duration // the Retry-After header; 0 if absent
-	Err         error         // the transport error; nil if there was a response
+	Err         error         // the error of the transport, or of the context that ended the call; may be nil
 
 	date             time.Time // the Date header; zero if absent
 	closesConnection bool      // the response had "Connection: close"

@@ -291,7 +291,7 @@ func (c *Client) reconnect() {
 // while the others have refused it. They typically do so during a change of leader, so retrying
 // there is better than giving the rest of the deadline to the silent node.
 func (f *failover) shouldRestart() bool {
-	return f.request.hasIdempotencyKey() && f.running == 1 && f.lastErrorResponse() != nil
+	return f.request.hasIdempotencyKey() && f.running == 1 && f.errorResponse() != nil
 }
 
 // cancelOthers ends all attempts but the decisive one, which may be nil. It waits for them, because
@@ -321,7 +321,7 @@ func (f *failover) overallError(decisive *attempt) error {
 	reported := f.failures
 	if decisive != nil {
 		reported = []*Error{decisive.err}
-	} else if refusal := f.lastErrorResponse(); refusal != nil {
+	} else if refusal := f.errorResponse(); refusal != nil {
 		reported = []*Error{refusal} // a response is more informative than a connection error
 	}
 
@@ -338,10 +338,14 @@ func (f *failover) overallError(decisive *attempt) error {
 	return errors.Join(errs...)
 }
 
-// lastErrorResponse returns the last failure that is a node's answer, or nil.
-func (f *failover) lastErrorResponse() *Error {
+// errorResponse returns the last failure that is a node's answer, or nil. It prefers the answer of an
+// overloaded node, which can serve the request later even if the others cannot.
+func (f *failover) errorResponse() *Error {
 	var last *Error
 	for _, e := range f.failures {
+		if e.Code == api.CodeOverloaded {
+			return e
+		}
 		if e.Status != 0 {
 			last = e
 		}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -183,10 +184,14 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, w
 		if e.Outcome == api.Unknown {
 			write.uncertain = true
 		}
+		if e.Code == api.CodeOverloaded {
+			try-- // only the deadline limits these rounds
+		}
 		if !IsTemporary(err) || e.Code == CodeUnreachable || try >= maxTries {
 			return err
 		}
 		if !waitToRetry(ctx, deadline, try, e) {
+			e.Err = cmp.Or(e.Err, context.Cause(ctx))
 			return err
 		}
 		if write.uncertain && r.isTooOldToResend() {

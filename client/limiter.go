@@ -67,7 +67,7 @@ func (l *limiter) acquire(ctx context.Context, call *call) error {
 func (l *limiter) wait(ctx context.Context, call *call) error {
 	if !call.hasDefaultLimit {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, call.maxWait(ctx))
+		ctx, cancel = context.WithTimeout(ctx, maxWait(ctx, call.deadline))
 		defer cancel()
 	}
 	granted, leave := l.enqueue(call)

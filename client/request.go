@@ -90,6 +90,9 @@ func (r Request) longPollWait() time.Duration {
 // Idempotency-Key, or was certainly not applied. A slow node may still respond meanwhile, and the
 // first definite response wins. A stream fails over only until its headers have arrived.
 //
+// A request that is refused as overloaded is repeated until the call's time limit, unless it is a
+// stream or a long poll.
+//
 // A write tells the node when the client will give up, so that it cannot start much later.
 func (c *Client) Do(ctx context.Context, r Request, out api.Response) (err error) {
 	r.Method = cmp.Or(r.Method, http.MethodGet)
@@ -111,7 +114,9 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) (err error
 		return err
 	}
 	defer func() { c.limiters.requests.release(err) }()
-	return c.sendRound(ctx, min(time.Until(until), c.timeLimit()), r, out)
+	return c.retryOverloaded(ctx, until, func() error {
+		return c.sendRound(ctx, min(time.Until(until), c.timeLimit()), r, out)
+	})
 }
 
 // sendRound makes one round through the nodes within a time limit, and decodes the response like Do.

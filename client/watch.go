@@ -83,7 +83,11 @@ func (c *Client) WatchWithReady(ctx context.Context, bucket, prefix string, read
 					return
 				}
 			}
-			if !sleep(ctx, backoff.Next()) {
+			delay := backoff.Next()
+			if errors.As(err, &e) && e.Code == api.CodeOverloaded {
+				delay = overloadDelay(e.RetryAfter, maxTimeLimit)
+			}
+			if !sleep(ctx, delay) {
 				return
 			}
 		}

@@ -43,7 +43,8 @@ func (s *Server) localClientFor(parent *call.Call) *goclient.Client {
 		Nodes:     []string{"http://localhost"},
 		Transport: &localTransport{server: s, parent: parent},
 	})
-	return local
+	// Bulk operations wait for memory in turns, and must not hold a page read or a reservation meanwhile.
+	return local.WithoutOverloadRetries()
 }
 
 // RoundTrip implements http.RoundTripper.

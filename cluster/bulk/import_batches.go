@@ -194,7 +194,7 @@ func (im *Import) dropExpired(records []record) []record {
 func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []record) (results []api.Result, err error) {
 	options := im.options.Write
 	bucket := im.options.Bucket
-	c = c.WithDefaultTimeout(writeTimeout)
+	c = forWrites(c)
 
 	// With a key field, the lines are new values, to which the bucket's TTL applies. Otherwise they
 	// are exported versions, which are restored with their own expiry times.

@@ -216,7 +216,7 @@ func writesFittingInBatch(writes []api.Operation) int {
 // gets a temporary error.
 func (w *keyWriter) sendBatch(ctx context.Context, pending pendingKeys, writes []api.Operation) error {
 	w.stats.attemptedWrite.Store(true)
-	results, batchErr := w.client.WithDefaultTimeout(writeTimeout).Batch(ctx, w.bucket, writes)
+	results, batchErr := forWrites(w.client).Batch(ctx, w.bucket, writes)
 
 	var temporaryErr error
 	for i, write := range writes {

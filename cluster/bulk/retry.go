@@ -18,6 +18,12 @@ const maxAttempts = 20
 // as siblings. Waiting avoids that unless the stall is even longer, and adds no load.
 const writeTimeout = 20 * time.Second
 
+// forWrites returns the client for writes of keys. Operations wait out overload themselves, because they
+// have their own time limits, and report their progress and check expiry times between attempts.
+func forWrites(c *client.Client) *client.Client {
+	return c.WithDefaultTimeout(writeTimeout).WithoutOverloadRetries()
+}
+
 // nodeRetry is the policy for requests to nodes.
 var nodeRetry = pacing.Retry{
 	Backoff:     pacing.Backoff{Initial: 100 * time.Millisecond, Max: 5 * time.Second, Jitter: true},

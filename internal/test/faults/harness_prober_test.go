@@ -59,7 +59,7 @@ func (c *cluster) watch(nodes ...*proc.Process) *prober {
 	for _, p := range nodes {
 		one, err := client.New(client.Config{Nodes: []string{p.URL()}, Timeout: probeTimeout})
 		require.NoError(c.t, err)
-		clients = append(clients, one)
+		clients = append(clients, one.WithoutOverloadRetries())
 	}
 	stop := background(c.t.Context(), func(ctx context.Context) {
 		var group sync.WaitGroup

@@ -75,7 +75,7 @@ var previewItem = regexp.MustCompile(strings.Join([]string{
 // internalItem matches the items under "What is not stable" in docs/stability.md.
 var internalItem = regexp.MustCompile(strings.Join([]string{
 	`^go api\.(Append\w+|ArrayElements|ObjectFields|CheckJSON|DecodeBase64|GrowForVersions|HasLineBreak|IsCompactText) `,
-	`^go (api\.ParseKeepUntil|api\.BackupRequest\.PauseLimit|client\.Client\.WithDefaultTimeout) `,
+	`^go (api\.ParseKeepUntil|api\.BackupRequest\.PauseLimit|client\.Client\.(WithDefaultTimeout|WithoutOverloadRetries)) `,
 	`/v1/node .*\b(merkle|incarnation)\b|^go api\.(MerkleTree|PeerSync|Node\.(Merkle|Incarnation))\b`,
 	`/v1/explain/.*\.(clock|digest)\b|^go api\.(ClockEntry|ReplicaState\.(Clock|Digest))\b`,
 	`^metric rondo_(leveldb|store_table)_`,

@@ -52,6 +52,7 @@ func newTarget(c *Config, i int) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
+	one = one.WithoutOverloadRetries() // a refusal belongs in the history
 	return &target{name: c.Names[i], client: one, batches: c.Batches, search: c.Search}, nil
 }
 
