@@ -27,6 +27,7 @@ from ._errors import (
     RondoError,
     from_problem,
     is_deadline_refusal,
+    is_overload_refusal,
     result_expired,
 )
 from ._failover import MAX_TRIES, NETWORK_ERRORS, Cluster, network_error
@@ -508,23 +509,19 @@ class AsyncClient:
         if not wanted:
             return []
         call = self._current_call()
-        results = await self._send_batch(bucket, wanted, query, call, omit_deadline=False)
-
-        omit_deadline = any(map(is_deadline_refusal, results))
-        for _ in range(len(self._cluster.nodes) - (0 if omit_deadline else 1)):
-            failed = [i for i, result in enumerate(results) if _can_resend(result)]
-            if not failed:
+        results = await self._send_batch_round(bucket, wanted, query, call)
+        while refused := [i for i, result in enumerate(results) if is_overload_refusal(result)]:
+            if not await self._cluster.wait_after_overload(call.deadline):
                 break
-            again = [wanted[i] for i in failed]
+            again = [wanted[i] for i in refused]
             try:
-                retried = await self._send_batch(bucket, again, query, call, omit_deadline)
+                retried = await self._send_batch_round(bucket, again, query, call)
             except NotAppliedError:
                 break  # the earlier errors still hold
             except OutcomeUnknownError as error:
-                retried = [error if is_write(wanted[i]) else results[i] for i in failed]
-            for i, result in zip(failed, retried):
+                retried = [error if is_write(wanted[i]) else results[i] for i in refused]
+            for i, result in zip(refused, retried):
                 results[i] = result
-            omit_deadline = False
         return results
 
     async def get_all(
@@ -742,7 +739,7 @@ class AsyncClient:
         )
         call = self._current_call()
         with await self._cluster.pool().requests.acquire(call):
-            reply = await self._cluster.send_round(request, call.deadline)
+            reply = await self._cluster.send_until_admitted(request, call.deadline)
             call.note_progress(time.monotonic())  # the headers come with the first line
             progress: Document = {}
             try:
@@ -878,6 +875,31 @@ class AsyncClient:
     async def _back_off_or_raise(self, tries: int, error: RondoError) -> None:
         if not await self._cluster.back_off(tries, error, self._current_call().deadline):
             raise error
+
+    async def _send_batch_round(
+        self, bucket: str, wanted: Sequence[Operation], query: dict[str, Any], call: Call
+    ) -> BatchResults:
+        """Send a batch, and then to each further node the operations that can be resent."""
+        results = await self._send_batch(bucket, wanted, query, call, omit_deadline=False)
+
+        omit_deadline = any(map(is_deadline_refusal, results))
+        for _ in range(len(self._cluster.nodes) - (0 if omit_deadline else 1)):
+            failed = [i for i, result in enumerate(results) if _can_resend(result)]
+            if not failed:
+                break
+            again = [wanted[i] for i in failed]
+            try:
+                retried = await self._send_batch(bucket, again, query, call, omit_deadline)
+            except NotAppliedError:
+                break  # the earlier errors still hold
+            except OutcomeUnknownError as error:
+                retried = [error if is_write(wanted[i]) else results[i] for i in failed]
+            for i, result in zip(failed, retried):
+                # An overloaded node can serve the operation later, even if this one cannot.
+                if not (is_overload_refusal(results[i]) and _can_resend(result)):
+                    results[i] = result
+            omit_deadline = False
+        return results
 
     async def _send_batch(
         self,

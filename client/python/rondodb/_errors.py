@@ -129,3 +129,8 @@ def not_sent() -> NotAppliedError:
 def is_deadline_refusal(error: object) -> bool:
     """Report whether a node found a write late. If the client still waits, a clock is wrong."""
     return isinstance(error, NotAppliedError) and error.code == "deadline_passed"
+
+
+def is_overload_refusal(error: object) -> bool:
+    """Report whether a read or a write was refused for lack of capacity, and had no effect."""
+    return isinstance(error, NotAppliedError) and error.code == "overloaded"

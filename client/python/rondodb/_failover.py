@@ -23,6 +23,7 @@ from ._errors import (
     RondoError,
     from_problem,
     is_deadline_refusal,
+    is_overload_refusal,
     not_sent,
 )
 from ._limiter import DEFAULT_TIMEOUT, Call
@@ -43,6 +44,7 @@ _MAX_PATIENCE = 2.0
 _CONNECT_TIMEOUT = 3.0
 _STREAM_IDLE_TIMEOUT = 22.0  # a healthy node sends a heartbeat every ten seconds
 _MIN_RECONNECT_INTERVAL = 1.0
+_MIN_OVERLOAD_DELAY = 1.0  # takes the place of a missing Retry-After, as in the results of a batch
 
 _TLS_ADVICE = {
     "CERTIFICATE_VERIFY_FAILED": 'check the host name, and pass the output of "rondo ca" as ca_file',
@@ -118,6 +120,8 @@ class Cluster:
         self, tries: int, error: RondoError | None, deadline: float = math.inf
     ) -> bool:
         """Wait before the next try. Return False at once if that would be after the deadline."""
+        if error and error.code == "overloaded":
+            return await self.wait_after_overload(deadline, error.retry_after)
         limit = min(0.025 * 2 ** min(tries, MAX_TRIES), 1.0)
         delay = max(random.uniform(limit / 2, limit), error.retry_after if error else 0)
         if time.monotonic() + delay >= deadline:
@@ -125,10 +129,37 @@ class Cluster:
         await self.runtime.sleep(delay)
         return True
 
+    async def wait_after_overload(self, deadline: float, retry_after: float = 0) -> bool:
+        """Wait with jitter, so that calls that were refused together do not return together.
+
+        Return False at once if too little time would be left: an attempt that is cut short would
+        turn a certain refusal into an unknown outcome.
+        """
+        shortest = max(retry_after, _MIN_OVERLOAD_DELAY)
+        longest = min(2 * shortest, deadline - Call(deadline).reserve() - time.monotonic())
+        if longest < shortest:
+            return False
+        await self.runtime.sleep(random.uniform(shortest, longest))
+        return True
+
     async def send(self, request: Request, call: Call) -> Reply:
-        """Wait for a slot, and make one round through the nodes."""
+        """Wait for a slot, and send a request."""
         with await self.pool().requests.acquire(call):
-            return await self.send_round(request, call.deadline)
+            return await self.send_until_admitted(request, call.deadline)
+
+    async def send_until_admitted(self, request: Request, deadline: float) -> Reply:
+        """Repeat a round through the nodes while they refuse it as overloaded, until the deadline.
+
+        The caller keeps its slot meanwhile, so that further calls wait in the client.
+        """
+        while True:
+            try:
+                return await self.send_round(request, deadline)
+            except RondoError as error:
+                if not is_overload_refusal(error):
+                    raise
+                if not await self.wait_after_overload(deadline, error.retry_after):
+                    raise
 
     async def send_round(self, request: Request, deadline: float) -> Reply:
         """Make one round through the nodes. The caller has a slot, or needs none."""
@@ -156,7 +187,7 @@ class Cluster:
         patience = min(_MAX_PATIENCE, limit / 3) + request.long_poll
 
         failures: list[RondoError] = []
-        refusal: RondoError | None = None  # the last failure that is a response
+        refusal: RondoError | None = None  # the error response to report
         abandoned: Node | None = None
         while queue and (left := deadline - time.monotonic()) > 0:
             node = queue.pop(0)
@@ -177,7 +208,8 @@ class Cluster:
 
             failures.append(failure)
             self._record_failure(node, failure)
-            if failure.status:
+            # An overloaded node can serve the request later, even if the others cannot.
+            if failure.status and not is_overload_refusal(refusal):
                 refusal = failure
             if not _can_fail_over(request, failure) or request.is_too_old_to_resend:
                 raise _overall_error(request, failure, failures)

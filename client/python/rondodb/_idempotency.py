@@ -55,6 +55,8 @@ class Sender:
                     raise error
                 if corrections == 1:
                     continue  # if that does not help, the key is under heavy contention
+            elif error.code == "overloaded":
+                tries -= 1  # only the deadline limits these rounds
             elif not error.temporary or error.code == "unreachable" or tries >= MAX_TRIES:
                 raise error
             if not await cluster.back_off(tries, error, deadline):

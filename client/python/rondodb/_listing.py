@@ -126,6 +126,7 @@ class Watcher:
         while not self._is_stopped:
             query = self._query | {"since": self._resume_token}
             request = Request("GET", path, query, read_only=True, streaming=True)
+            last_error: RondoError | None = None
             try:
                 reply = await self._cluster.send_round(request, self._cluster.new_call().deadline)
                 self._reply = reply
@@ -144,12 +145,13 @@ class Watcher:
             except RondoError as error:
                 if not error.temporary:
                     raise
+                last_error = error
                 if isinstance(error, InvalidArgumentError) and not listing_rejected:
                     listing_rejected = True  # the next stream lists the new bucket
                 # A broken stream is not worth a report until the other nodes have been tried.
                 elif error.code != "no_answer" or failures >= len(self._cluster.nodes):
                     yield error
-            await self._cluster.back_off(failures, None)
+            await self._cluster.back_off(failures, last_error)
             failures += 1
 
     async def _events(self, request: Request, reply: Reply) -> AsyncGenerator[Document, None]:

@@ -4,7 +4,8 @@ import { asResult, errorOf, NotAppliedError, OutcomeUnknownError, type Problem, 
 import type { Call } from "./limiter.js";
 import type { PreparedOperation } from "./operation.js";
 import { type BatchOptions, queryOf } from "./options.js";
-import { allowForResend, isDeadlineRefusal, networkError, type Request } from "./request.js";
+import { allowForResend, isDeadlineRefusal, isOverloadRefusal, networkError, type Request } from "./request.js";
+import { waitAfterOverload } from "./retry.js";
 import type { Transport } from "./transport.js";
 
 export const MAX_BATCH = 1000;
@@ -12,7 +13,7 @@ export const MAX_BATCH = 1000;
 /** The result or the error of one operation of a batch. */
 export type BatchResult<T = unknown> = ReadResult<T> | WriteResult<T> | RondoError;
 
-/** Sends a batch, and then to each further node those operations that have failed and are safe to retry. */
+/** Sends a batch, and repeats the operations that are refused as overloaded until the deadline. */
 export async function runBatch<T>(
   transport: Transport,
   call: Call,
@@ -21,6 +22,26 @@ export async function runBatch<T>(
   options: BatchOptions,
 ): Promise<BatchResult<T>[]> {
   const base = { method: "POST", target: `/v1/kv/${checkBucket(bucket)}?${queryOf(options)}` };
+  const results = await sendBatchRound<T>(transport, call, base, operations);
+  while (results.some(isOverloadRefusal) && (await waitAfterOverload(call))) {
+    const positions = results.flatMap((result, at) => (isOverloadRefusal(result) ? [at] : []));
+    const retried = await sendBatchRound<T>(transport, call, base, positions.map((at) => operations[at]!)).catch(asResult);
+    if (!Array.isArray(retried)) {
+      recordFailedResend(retried, operations, results, positions);
+      break;
+    }
+    for (const [i, at] of positions.entries()) results[at] = retried[i]!;
+  }
+  return results;
+}
+
+/** Sends a batch, and then to each further node those operations that have failed and are safe to retry. */
+async function sendBatchRound<T>(
+  transport: Transport,
+  call: Call,
+  base: Omit<Request, "readOnly">,
+  operations: PreparedOperation[],
+): Promise<BatchResult<T>[]> {
   const results = await sendBatch<T>(transport, call, base, operations);
 
   // Reports whether it got new results.
@@ -28,17 +49,29 @@ export async function runBatch<T>(
     const positions = results.flatMap((result, at) => (isRetryable(result) ? [at] : []));
     if (positions.length === 0) return false;
     const retried = await sendBatch<T>(transport, call, request, positions.map((at) => operations[at]!)).catch(asResult);
-    for (const [i, at] of positions.entries()) {
-      if (Array.isArray(retried)) results[at] = retried[i]!;
-      else if (retried instanceof OutcomeUnknownError && operations[at]!.isWrite) results[at] = retried;
+    if (!Array.isArray(retried)) {
+      recordFailedResend(retried, operations, results, positions);
+      return false;
     }
-    return Array.isArray(retried);
+    for (const [i, at] of positions.entries()) {
+      // An overloaded node can serve the operation later, even if this one cannot.
+      if (!isOverloadRefusal(results[at]) || !isRetryable(retried[i])) results[at] = retried[i]!;
+    }
+    return true;
   };
   if (results.some(isDeadlineRefusal)) await retryFailed({ ...base, omitDeadline: true });
   for (let tried = 1; tried < transport.rotation.nodes.length; tried++) {
     if (!(await retryFailed(base))) break;
   }
   return results;
+}
+
+/** Updates the results at `positions` after the request that repeated them has failed. */
+function recordFailedResend<T>(error: RondoError, operations: PreparedOperation[], results: BatchResult<T>[], positions: number[]): void {
+  if (!(error instanceof OutcomeUnknownError)) return; // the earlier results still hold
+  for (const at of positions) {
+    if (operations[at]!.isWrite) results[at] = error;
+  }
 }
 
 function isRetryable(result: unknown): boolean {

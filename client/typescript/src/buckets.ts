@@ -57,7 +57,7 @@ export async function deletePrefix(transport: Transport, call: Call, bucket: str
   const request = { method: "DELETE", target: `/v1/kv/${checkBucket(bucket)}?${query}`, readOnly: false, stream: true, omitDeadline: true };
 
   return transport.requests.run(call, async () => {
-    const { node, body } = await transport.sendRound<Reader>(request, call);
+    const { node, body } = await transport.sendUntilAdmitted<Reader>(request, call);
     let progress: Progress | undefined;
     try {
       for await (const line of readLines(body, call.signal, () => call.until - performance.now())) {

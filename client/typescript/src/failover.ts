@@ -102,7 +102,7 @@ export class Failover {
 
     // The other nodes typically refuse a write during a change of leader. Another round is then
     // better than giving the rest of the time to the silent node.
-    if (this.request.idempotencyKey && running.length === 1 && this.lastErrorResponse()) this.finish();
+    if (this.request.idempotencyKey && running.length === 1 && this.errorResponse()) this.finish();
   }
 
   private updateNodeOrder(node: Node, error: RondoError): void {
@@ -129,13 +129,15 @@ export class Failover {
     }
 
     // A response is more informative than a connection error.
-    const result = decisive ?? this.lastErrorResponse() ?? this.failures.at(-1)!;
+    const result = decisive ?? this.errorResponse() ?? this.failures.at(-1)!;
     if (!(result instanceof RondoError)) return this.resolve(result);
     const otherMayApply = this.failures.some((other) => other !== result && other instanceof OutcomeUnknownError);
     this.resolve(otherMayApply ? markUncertain(result, this.request.conditions) : result);
   }
 
-  private lastErrorResponse(): RondoError | undefined {
-    return this.failures.filter((error) => error.status !== 0).at(-1);
+  /** Prefers the answer of an overloaded node, which can serve the request later even if the others cannot. */
+  private errorResponse(): RondoError | undefined {
+    const responses = this.failures.filter((error) => error.status !== 0);
+    return responses.find((error) => error.code === "overloaded") ?? responses.at(-1);
   }
 }

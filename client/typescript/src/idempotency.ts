@@ -106,6 +106,7 @@ export class IdempotentWrite {
         }
       }
       if (error instanceof OutcomeUnknownError) this.uncertain = true;
+      if (error.code === "overloaded") tries--; // only the deadline limits these rounds
       if (!error.temporary || error.code === "unreachable" || tries >= MAX_TRIES) throw error;
       if (!(await waitToRetry(tries, error, call))) throw error;
       if (this.uncertain && isTooOldToResend(keyed)) throw error;

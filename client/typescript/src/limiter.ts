@@ -3,10 +3,9 @@
 import { onAbort } from "./abort.js";
 import { aborted, notSent, RondoError, withCallerStack } from "./errors.js";
 import { isNodeFailure } from "./request.js";
-import { startTimer } from "./retry.js";
+import { reserveBefore, startTimer } from "./retry.js";
 
 export const DEFAULT_TIMEOUT_MS = 15_000;
-const MAX_RESERVE_MS = 2000;
 
 /** One call of the application, with all its requests and retries. */
 export interface Call {
@@ -22,14 +21,6 @@ export interface Call {
 /** Restarts the default time limit, which is there to end calls that get nowhere. */
 export function noteProgress(call: Call, at = performance.now()): void {
   if (call.hasDefaultLimit) call.until = Math.max(call.until, at + DEFAULT_TIMEOUT_MS);
-}
-
-/**
- * Returns how much of the time that is left is kept for the request, not spent in a queue. Otherwise, under
- * overload, each slot would go to a call that is about to give up.
- */
-function reserveOf(call: Call): number {
-  return call.hasDefaultLimit ? 0 : Math.min((call.until - performance.now()) / 4, MAX_RESERVE_MS);
 }
 
 /** Limits the requests in flight. */
@@ -76,7 +67,7 @@ export class Limiter {
   /** Returns undefined once the call has a slot. */
   #wait(call: Call): Promise<RondoError | undefined> {
     const queue = call.hasStarted ? this.#started : this.#fresh;
-    const reserve = reserveOf(call);
+    const reserve = call.hasDefaultLimit ? 0 : reserveBefore(call.until);
     const waitLeft = () => call.until - reserve - performance.now();
     const extend = () => {
       if (!call.hasStarted) noteProgress(call, this.#lastServed);

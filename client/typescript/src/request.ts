@@ -57,6 +57,11 @@ export function isDeadlineRefusal(error: unknown): boolean {
   return error instanceof NotAppliedError && error.code === "deadline_passed";
 }
 
+/** Reports whether a read or a write was refused for lack of capacity, and had no effect. */
+export function isOverloadRefusal(error: unknown): boolean {
+  return error instanceof NotAppliedError && error.code === "overloaded";
+}
+
 /** Turns the error of one attempt into that of the whole write, given that another may be applied. */
 export function markUncertain(error: RondoError, conditions: Request["conditions"] = []): RondoError {
   const problem = { ...error.problem };

@@ -7,6 +7,9 @@ export const MAX_TRIES = 10;
 
 const INITIAL_BACKOFF_MS = 25;
 export const MAX_BACKOFF_MS = 1000;
+/** Takes the place of a missing Retry-After, as in the results of a batch. */
+const MIN_OVERLOAD_DELAY_MS = 1000;
+const MAX_RESERVE_MS = 2000;
 
 /**
  * Sleeps before the next attempt, with jitter so that conflicting clients spread out. Returns false if
@@ -17,9 +20,28 @@ export async function waitToRetry(
   error: RondoError | undefined,
   { signal, until = Infinity }: Partial<Call>,
 ): Promise<boolean> {
+  if (error?.code === "overloaded") return waitAfterOverload({ signal, until }, error.circumstances.retryAfterMs);
   const limit = Math.min(INITIAL_BACKOFF_MS * 2 ** failures, MAX_BACKOFF_MS);
   const delay = Math.max((limit * (1 + Math.random())) / 2, error?.circumstances.retryAfterMs ?? 0);
   return performance.now() + delay < until && (await sleep(delay, signal));
+}
+
+/**
+ * Is waitToRetry after "overloaded". Calls that were refused together must not return together. It leaves
+ * time for the next attempt, because one that is cut short would turn a certain refusal into an unknown outcome.
+ */
+export async function waitAfterOverload({ signal, until }: Call, retryAfterMs = 0): Promise<boolean> {
+  const shortest = Math.max(retryAfterMs, MIN_OVERLOAD_DELAY_MS);
+  const longest = Math.min(2 * shortest, until - reserveBefore(until) - performance.now());
+  return longest >= shortest && (await sleep(shortest + Math.random() * (longest - shortest), signal));
+}
+
+/**
+ * Returns how much of the time that is left is kept for the request, not spent waiting. Otherwise, under
+ * overload, each slot would go to a call that is about to give up.
+ */
+export function reserveBefore(until: number): number {
+  return Math.min((until - performance.now()) / 4, MAX_RESERVE_MS);
 }
 
 /** Returns false if the signal is aborted first. */

@@ -1,6 +1,6 @@
 import { toBase64 } from "./encoding.js";
 import { Source } from "./entry.js";
-import { invalidArgument, RondoError } from "./errors.js";
+import { aborted, asResult, invalidArgument, RondoError } from "./errors.js";
 import { type Attempt, Failover } from "./failover.js";
 import { fetchTrusting } from "./https.js";
 import { Senders } from "./idempotency.js";
@@ -8,7 +8,8 @@ import { type Call, DEFAULT_TIMEOUT_MS, Limiter } from "./limiter.js";
 import type { Streak } from "./lock.js";
 import { Node, Rotation } from "./nodes.js";
 import { checkOptions, type Config, SUPPORTED } from "./options.js";
-import { IS_NODE, isDeadlineRefusal, networkError, parseProblem, type Request, responseError } from "./request.js";
+import { IS_NODE, isDeadlineRefusal, isOverloadRefusal, networkError, parseProblem, type Request, responseError } from "./request.js";
+import { waitAfterOverload } from "./retry.js";
 import { VERSION } from "./version.js";
 
 /** The default of a node that is not configured otherwise. */
@@ -88,9 +89,24 @@ export class Transport {
     return { until: performance.now() + this.timeLimitMs, signal, hasDefaultLimit: this.#hasDefaultLimit };
   }
 
-  /** Waits for a slot, and makes one round through the nodes. */
+  /** Waits for a slot, and sends a request. */
   send<Body>(request: Request, call: Call): Promise<Reply<Body>> {
-    return this.requests.run(call, () => this.sendRound<Body>(request, call));
+    return this.requests.run(call, () => this.sendUntilAdmitted<Body>(request, call));
+  }
+
+  /**
+   * Repeats a round through the nodes while they refuse it as overloaded, until the deadline. The caller
+   * keeps its slot meanwhile, so that further calls wait in the client, and add no load.
+   */
+  async sendUntilAdmitted<Body>(request: Request, call: Call): Promise<Reply<Body>> {
+    for (;;) {
+      const result = await this.sendRound<Body>(request, call).catch(asResult);
+      if (!(result instanceof RondoError)) return result;
+      if (!isOverloadRefusal(result)) throw result;
+      if (!(await waitAfterOverload(call, result.circumstances.retryAfterMs))) {
+        throw call.signal?.aborted ? aborted(call.signal) : result;
+      }
+    }
   }
 
   /** Makes one round through the nodes. The caller has a slot, or needs none. */

@@ -327,6 +327,35 @@ virtual("a lock is acquired, renewed and released through pauses of writes", asy
   assert.deepEqual(requests.map(({ method }) => method), [...Array(18).fill("PUT"), ...Array(9).fill("DELETE")]);
 });
 
+const refusal = { status: 503, code: "overloaded", outcome: "not_applied" };
+const overloaded = json(refusal, 503);
+
+virtual("overload is retried with jitter, while there is time for an answer", async () => {
+  Math.random.mock.mockImplementation(() => 0.25);
+  for (const options of [{}, { once: true }]) {
+    const { db, requests } = scripted([overloaded], ["a"]);
+    await assert.rejects(db.put("b", "k", 1, options), { code: "overloaded", outcome: "not_applied" });
+    assert.equal(requests[1].at - requests[0].at, 1250);
+    assert.equal(requests.length, 12); // another one would have had less than 300 ms
+  }
+});
+
+virtual("a signal ends the wait after overload", async () => {
+  const { db, requests } = scripted([overloaded], ["a"]);
+  const controller = new AbortController();
+  setTimeout(() => controller.abort(), 500);
+  await assert.rejects(db.put("b", "k", 1, { signal: controller.signal }), { code: "aborted", outcome: "not_applied" });
+  assert.equal(performance.now(), 500);
+  assert.equal(requests.length, 1);
+});
+
+virtual("a batch keeps its refusals at the time limit", async () => {
+  const { db } = scripted([json({ results: [refusal] })]);
+  const [result] = await db.batch("b", [{ delete: "k" }]);
+  assert.equal(result.code, "overloaded");
+  assert.equal(performance.now(), 14_000);
+});
+
 virtual("a lock is lost at once after a blocked event loop", async () => {
   const { db, requests } = scripted([ok]);
   const lock = await db.lock("b", "k");

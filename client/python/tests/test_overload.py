@@ -1,0 +1,27 @@
+from unittest import mock
+
+import rondodb
+
+from .fake import ScriptedTest, ok, problem
+
+
+class OverloadTest(ScriptedTest):
+    ROUNDS = 12  # within the default time limit; another one would have less than 0.3 s
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.enterContext(mock.patch("random.uniform", lambda low, high: low + 0.25 * (high - low)))
+
+    def test_write_is_retried_with_jitter_while_there_is_time_for_an_answer(self) -> None:
+        for once in (False, True):
+            began = self.fake.now
+            self.script(*[problem(503, "overloaded")] * 3 * self.ROUNDS)
+            with self.assertRaisesRegex(rondodb.NotAppliedError, "overloaded"):
+                self.db.put("b", "k", 1, once=once)
+            self.assertAlmostEqual(self.fake.now - began, 1.25 * (self.ROUNDS - 1), delta=0.1)
+
+    def test_batch_keeps_its_refusals_at_the_time_limit(self) -> None:
+        refusal = {"status": 503, "code": "overloaded", "outcome": "not_applied"}
+        self.script(*[ok(results=[refusal])] * 3 * self.ROUNDS)
+        [result] = self.db.batch("b", [rondodb.Delete("k")])
+        self.assertIsInstance(result, rondodb.NotAppliedError)
