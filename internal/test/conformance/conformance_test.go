@@ -35,6 +35,7 @@ func TestConformance(t *testing.T) {
 	t.Run("planted bugs", s.testPlantedBugs)
 	t.Run("languages", s.testLanguages)
 	t.Run("burst", s.testBurst)
+	t.Run("upload", s.testUpload)
 	t.Run("kill", func(t *testing.T) { s.testOutage(t, (*proc.Process).Kill) })
 	t.Run("pause", func(t *testing.T) { s.testOutage(t, (*proc.Process).Pause) })
 	t.Run("shop", s.testShops)
@@ -51,6 +52,7 @@ func (s suite) testScenarios(t *testing.T) {
 		{"features", direct, featureScenarios},
 		{"applications", direct, applicationScenarios},
 		{"retries", direct, retryScenarios()},
+		{"overload", direct, overloadScenarios},
 		{"leases", direct, scenarios{"renewal": (*scenario).renewedLock, "stolen lock": (*scenario).stolenLock}},
 		{"nginx", s.startBalancer(t), scenarios{"awkward keys": (*scenario).awkwardKeys, "conditions": (*scenario).conditions}},
 	}

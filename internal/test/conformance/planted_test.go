@@ -22,14 +22,14 @@ type edit struct{ file, before, after string }
 // plantedBugs break one rule each, in every client.
 var plantedBugs = []struct {
 	name     string
-	scenario string // which must fail
-	symptom  string // is in the message of that failure
+	scenario func(*scenario) // which must fail
+	symptom  string          // is in the message of that failure
 
 	golang, python, typescript edit
 }{
 	{
 		name:       "repeats an unsafe write",
-		scenario:   "disconnect, unsafe writes",
+		scenario:   retryScenarios()["disconnect, unsafe writes"],
 		symptom:    "the attempts of patch",
 		golang:     edit{"client/failover.go", "r.isIdempotent() || e.Outcome == api.NotApplied", "true"},
 		python:     edit{"rondodb/_failover.py", "request.idempotent or isinstance(error, NotAppliedError)", "True"},
@@ -37,7 +37,7 @@ var plantedBugs = []struct {
 	},
 	{
 		name:       "changes the idempotency key",
-		scenario:   "several rounds",
+		scenario:   (*scenario).severalRounds,
 		symptom:    "the number of increments",
 		golang:     edit{"client/idempotency.go", "if !write.uncertain {", "if true {"},
 		python:     edit{"rondodb/_idempotency.py", "if not request.uncertain:", "if True:"},
@@ -45,11 +45,19 @@ var plantedBugs = []struct {
 	},
 	{
 		name:       "forgets an unknown outcome",
-		scenario:   "unknown, then refused",
+		scenario:   (*scenario).unknownThenRefused,
 		symptom:    "the outcome of",
 		golang:     edit{"client/idempotency.go", "e.Outcome = api.Unknown", ""},
 		python:     edit{"rondodb/_failover.py", "return unknown", "return error"},
 		typescript: edit{"node_modules/rondodb/dist/request.js", "if (!superseded)", "if (false)"},
+	},
+	{
+		name:       "gives up on overload",
+		scenario:   (*scenario).overloadedNode,
+		symptom:    "overloaded",
+		golang:     edit{"client/retry.go", "!isOverloadRefusal(&e.Problem)", "true"},
+		python:     edit{"rondodb/_failover.py", "if not is_overload_refusal(error):", "if True:"},
+		typescript: edit{"node_modules/rondodb/dist/transport.js", "!isOverloadRefusal(result)", "true"},
 	},
 }
 
@@ -70,7 +78,7 @@ func (s suite) testPlantedBugs(t *testing.T) {
 				recorder := &failureRecorder{TB: t}
 				run := s.newScenario(recorder, s.startDriver(t, impl))
 				var running sync.WaitGroup
-				running.Go(func() { retryScenarios()[bug.scenario](run) }) // FailNow ends this goroutine
+				running.Go(func() { bug.scenario(run) }) // FailNow ends this goroutine
 				running.Wait()
 				assert.Contains(t, recorder.messages.String(), bug.symptom, "the scenario must find the bug")
 			})

@@ -83,7 +83,7 @@ func (d *driver) execute(c command) (reply, error) {
 		return update(ctx, db, c)
 	case "rewrite":
 		return replyOf(db.Update(ctx, c.Bucket, key, func(versions []api.Value) ([]byte, error) { return versions[0].Data, nil }))
-	case "burst":
+	case "burst", "upload":
 		return burst(ctx, db, c)
 	case "configure_bucket":
 		ttl := time.Duration(c.Settings.TTLMS) * time.Millisecond
@@ -213,7 +213,7 @@ func burst(ctx context.Context, db *client.Client, c command) (reply, error) {
 	for i := range errs {
 		key := fmt.Sprintf("%s/%d", c.Key, i)
 		calls.Go(func() {
-			if i%10 == 0 {
+			if c.Op == "upload" || i%10 == 0 {
 				_, errs[i] = db.Put(ctx, c.Bucket, key, c.Value)
 			} else {
 				_, errs[i] = db.Get(ctx, c.Bucket, key)

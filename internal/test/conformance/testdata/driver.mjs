@@ -84,6 +84,11 @@ const commands = {
     const call = (_, i) => (i % 10 === 0 ? db.put(c.bucket, key(i), bytes(c.value)) : db.get(c.bucket, key(i)));
     return { calls: (await Promise.all(Array.from({ length: c.calls }, call))).length };
   },
+  async upload(c) {
+    const chunk = bytes(c.value);
+    const put = (_, i) => db.put(c.bucket, `${keyOf(c.key)}/${i}`, chunk);
+    return { calls: (await Promise.all(Array.from({ length: c.calls }, put))).length };
+  },
   async configure_bucket(c) {
     await db.configureBucket(c.bucket, optionsOf(c.settings));
   },

@@ -106,10 +106,12 @@ class Driver:
     def close_later(self, close):
         self.opened.push_async_callback(lambda: resolve(close()))
 
-    async def burst(self, bucket, prefix, value, calls):
+    async def burst(self, bucket, prefix, value, calls, put_every):
         def call(i):
             key = b"%b/%d" % (prefix, i)
-            return self.db.put(bucket, key, value) if i % 10 == 0 else self.db.get(bucket, key)
+            if i % put_every == 0:
+                return self.db.put(bucket, key, value)
+            return self.db.get(bucket, key)
 
         if IS_ASYNC:
             return await asyncio.gather(*map(call, range(calls)))
@@ -156,8 +158,10 @@ class Driver:
                 return describe(result) | {"calls": len(calls)}
             case "rewrite":
                 return describe(await resolve(self.db.update(bucket, key, lambda old: old.value)))
-            case "burst":
-                return {"calls": len(await self.burst(bucket, key, value, command["calls"]))}
+            case "burst" | "upload" as op:
+                put_every = 10 if op == "burst" else 1
+                results = await self.burst(bucket, key, value, command["calls"], put_every)
+                return {"calls": len(results)}
             case "configure_bucket":
                 await resolve(self.db.configure_bucket(bucket, **in_seconds(command["settings"])))
             case "drop_bucket":
