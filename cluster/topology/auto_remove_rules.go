@@ -91,15 +91,22 @@ func (v *view) describeShrinkage(dead []ring.NodeID) string {
 	return ""
 }
 
-// weakBucket is a bucket that acknowledges a write before it is on the disks of a majority.
+// weakBucket is a bucket whose acknowledged writes may be on the disks of less than a majority.
 type weakBucket struct {
 	Name string
 	N    int // its replica count
-	Acks int // the disks in one region that an acknowledged write is certain to be on
+	Acks int // see acknowledgingDisks
 }
 
 // acknowledgingDisks returns on how many disks of a region a bucket's default levels put a write.
+//
+// With dw=0, the write is in the journals of w replicas, which reach their disks unless the power fails
+// first. The bucket has accepted that risk. With any other dw, the write must survive a power failure
+// too, so only the replicas that have fsynced it count.
 func acknowledgingDisks(b request.Bucket) int {
+	if b.DW == request.None {
+		return b.W.RequiredReplicas(b.N)
+	}
 	return min(b.W.RequiredReplicas(b.N), b.DW.RequiredReplicas(b.N))
 }
 
@@ -135,12 +142,12 @@ func (s *planner) describeWeakBucket(buckets []weakBucket, lost []ring.NodeID) s
 		if _, known := missing[b.N]; !known {
 			missing[b.N] = s.mostMissingOwners(b.N, lost)
 		}
-		if missing[b.N] < max(b.Acks, 1) {
+		if missing[b.N] < b.Acks {
 			continue
 		}
 		advice := "restart the dead members, or use " + removeRequest(s.names(lost)...)
 		if b.Acks <= 1 {
-			return fmt.Sprintf("bucket %s acknowledges writes that are on at most one disk (w or dw is below 2), so a dead member may have the only replica: %s", b.Name, advice)
+			return fmt.Sprintf("bucket %s acknowledges writes that are on at most one disk (w or dw is 1), so a dead member may have the only replica: %s", b.Name, advice)
 		}
 		return fmt.Sprintf("bucket %s acknowledges writes that are on %d disks, and %d owners of a partition are dead or have lost data: %s", b.Name, b.Acks, missing[b.N], advice)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -380,6 +381,16 @@ func TestWeakWritesPreventRemoval(t *testing.T) {
 		got := s.describeWeakBucket([]weakBucket{{Name: "b", N: test.n, Acks: test.acks}}, s.awaitedDeadNodes())
 		assert.Equal(t, test.blocked, got != "", "%s: whether the removal is blocked: %q", name, got)
 	}
+}
+
+func TestWeakBuckets(t *testing.T) {
+	weak := weakBuckets(map[string]request.Bucket{
+		"default":  request.DefaultBucket,
+		"dw=0":     {N: 3, W: request.Quorum, DW: request.None},
+		"dw=1":     {N: 3, W: request.Quorum, DW: 1},
+		"w=1,dw=0": {N: 3, W: 1, DW: request.None},
+	})
+	assert.Equal(t, []weakBucket{{Name: "dw=1", N: 3, Acks: 1}, {Name: "w=1,dw=0", N: 3, Acks: 1}}, weak)
 }
 
 // The last of three members cannot be removed, but that does not concern the node that replaces it.
