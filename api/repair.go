@@ -63,6 +63,9 @@ type TombstonesSummary struct {
 	Waiting   int64   `json:"waiting"`    // tombstones and expired values on this node
 	OldestS   float64 `json:"oldest_s"`   // age of the oldest; 0 if there is none
 	BlockedBy string  `json:"blocked_by"` // the node that blocks collection, and why; "" if none
+
+	// AtLeast means that Waiting is a lower bound, because counting stops at 64 in each replica group.
+	AtLeast bool `json:"at_least,omitempty"`
 }
 
 // TombstonesPartition describes one replica group: a partition and a replication factor.

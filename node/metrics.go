@@ -549,7 +549,7 @@ var repairMetrics = metrics.Table[repairState]{
 }
 
 var tombstoneMetrics = metrics.Table[api.Tombstones]{
-	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_pending", "Tombstones and expired values waiting for garbage collection on this node. At most 64 are counted for each replica group."),
+	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_pending", "At least this many tombstones and expired values wait for garbage collection on this node. Counting stops at 64 in each replica group."),
 		func(t api.Tombstones) any { return t.Waiting }),
 	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_oldest_seconds", "Age of the oldest tombstone or expired value, or 0 if there is none."),
 		func(t api.Tombstones) any { return t.OldestS }),

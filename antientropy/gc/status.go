@@ -28,7 +28,7 @@ func (c *Collector) Status() api.Tombstones {
 		entry := api.TombstonesPartition{
 			Partition:         group.Partition,
 			N:                 group.N,
-			TombstonesSummary: api.TombstonesSummary{Waiting: stat.Count, OldestS: ageSeconds(stat.Oldest)},
+			TombstonesSummary: api.TombstonesSummary{Waiting: stat.Count, AtLeast: stat.IsCapped(), OldestS: ageSeconds(stat.Oldest)},
 		}
 		switch {
 		case c.config.Disabled:
@@ -46,6 +46,7 @@ func (c *Collector) Status() api.Tombstones {
 		}
 
 		status.Waiting += entry.Waiting
+		status.AtLeast = status.AtLeast || entry.AtLeast
 		status.OldestS = max(status.OldestS, entry.OldestS)
 		status.BlockedBy = cmp.Or(status.BlockedBy, entry.BlockedBy)
 		status.Partitions = append(status.Partitions, entry)

@@ -39,7 +39,7 @@ func repairStatusText(responses []shell.NodeResponse[*api.Node]) string {
 			diskFree = shell.Bytes(node.Disk.FreeBytes) + " of " + shell.Bytes(node.Disk.TotalBytes)
 		}
 		table.AddRow(name, lastInSync, shell.FormatCount(node.Repair.NeverInSync), shell.FormatCount(node.Repair.Recovering),
-			shell.FormatCount(hints), shell.FormatCount(node.Tombstones.Waiting), diskFree)
+			shell.FormatCount(hints), tombstoneCount(node.Tombstones), diskFree)
 	}
 
 	warnings += shell.NodeErrorsText(responses)
@@ -90,7 +90,7 @@ func nodeWarnings(node *api.Node, reportedGroups map[string]bool) []string {
 		warn("is building the index %s of bucket %s: %d of %s.", build.Index, build.Bucket, build.Done, shell.Plural(build.Keys, "key"))
 	}
 	if node.Tombstones.BlockedBy != "" {
-		warn("cannot collect %s: %s.", shell.Plural(node.Tombstones.Waiting, "tombstone"), node.Tombstones.BlockedBy)
+		warn("cannot collect %s%s: %s.", lowerBoundPrefix(node.Tombstones), shell.Plural(node.Tombstones.Waiting, "tombstone"), node.Tombstones.BlockedBy)
 	}
 	return warnings
 }

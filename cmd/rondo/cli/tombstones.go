@@ -15,7 +15,7 @@ See docs/operations/repair.md#tombstones-are-not-collected.`
 
 const tombstonesExamples = `  rondo tombstones
   rondo tombstones --all
-  rondo tombstones --partitions | sort -k4 -n | tail`
+  rondo tombstones --partitions`
 
 func newTombstonesCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -47,10 +47,23 @@ func tombstoneTables(responses []shell.NodeResponse[*api.Tombstones]) (byNode, b
 			continue
 		}
 		gc := node.Response
-		nodes.AddRow(node.Name, shell.FormatCount(gc.Waiting), shell.FormatQueueAge(gc.OldestS), shell.FormatCount(gc.Collected), shell.FormatCount(gc.Refused), gc.BlockedBy)
+		nodes.AddRow(node.Name, tombstoneCount(gc.TombstonesSummary), shell.FormatQueueAge(gc.OldestS), shell.FormatCount(gc.Collected), shell.FormatCount(gc.Refused), gc.BlockedBy)
 		for _, p := range gc.Partitions {
-			partitions.AddRow(node.Name, p.Partition, p.N, shell.FormatCount(p.Waiting), shell.FormatQueueAge(p.OldestS), shell.Ago(p.WatermarkS), p.BlockedBy)
+			partitions.AddRow(node.Name, p.Partition, p.N, tombstoneCount(p.TombstonesSummary), shell.FormatQueueAge(p.OldestS), shell.Ago(p.WatermarkS), p.BlockedBy)
 		}
 	}
 	return nodes.String(), partitions.String()
+}
+
+// tombstoneCount formats the number of pending tombstones.
+func tombstoneCount(summary api.TombstonesSummary) string {
+	return lowerBoundPrefix(summary) + shell.FormatCount(summary.Waiting)
+}
+
+// lowerBoundPrefix returns the words that must precede the number of pending tombstones, if any.
+func lowerBoundPrefix(summary api.TombstonesSummary) string {
+	if summary.AtLeast {
+		return "at least "
+	}
+	return ""
 }

@@ -82,6 +82,7 @@ function identityCard(member, status) {
 function storageCard(status) {
   const { disk } = status
   const hints = status.hints.reduce((sum, target) => sum + target.count, 0)
+  const tombstones = status.tombstones
   return h('section', { class: 'card' },
     h('h2', {}, 'Storage'),
     factList([
@@ -91,7 +92,7 @@ function storageCard(status) {
       disk.total_bytes > 0 &&
         ['Free space', `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)}`],
       ['Hints for others', count(hints)],
-      ['Tombstones', count(status.tombstones.waiting)],
+      ['Tombstones', (tombstones.at_least ? 'at least ' : '') + count(tombstones.waiting)],
       ['Anti-entropy', repairText(status.repair)],
     ]),
   )
