@@ -32,6 +32,12 @@ func (r *Repairer) RepairTotals() api.Repair {
 	return r.counters.totals
 }
 
+// HintsStalledFor returns for how long hints for a live node have not been delivered. It does no I/O.
+func (r *Repairer) HintsStalledFor() time.Duration { return r.hints.LongestStall() }
+
+// CollectionBlockedFor returns for how long garbage collection has been blocked. It does no I/O.
+func (r *Repairer) CollectionBlockedFor() time.Duration { return r.gc.LongestBlockage() }
+
 // Status returns the current state. It is cheap enough to call for every metrics scrape.
 func (r *Repairer) Status() Status {
 	status := Status{

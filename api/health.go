@@ -85,6 +85,8 @@ const (
 	WarningBackupLocation   = "backup_location"   // a node cannot read the location, or misses a backup there
 	WarningClocksDisagree   = "clocks_disagree"   // no majority of the members agrees on the time
 	WarningFormerMember     = "former_member"     // a replaced or fenced node is running
+	WarningGCBlocked        = "gc_blocked"        // garbage collection has been blocked for 15 minutes
+	WarningHintsStalled     = "hints_stalled"     // hints for a live node have not been delivered for a minute
 	WarningJournalDeleted   = "journal_deleted"   // a file of a node's database was deleted within the last hour
 	WarningPeerPortBlocked  = "peer_port_blocked" // a node is alive in gossip, but accepts no connections
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user

@@ -2,8 +2,13 @@ package node
 
 import (
 	"net/http"
+	"slices"
+	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -15,5 +20,44 @@ func TestCacheBucketAllowsAutomaticRemoval(t *testing.T) {
 		a.okForKeys(numberedKeys(20), "n1", http.MethodPut, "kv/cache/%s", "1")
 		a.awaitMembers("n1", "n2", "n3")
 		a.wantWithinMinute("collection", a.s.tombstones)
+	})
+}
+
+func TestHealthWarnsOfBlockedCollection(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k?w=all", "1")
+		a.do("crash n3", "wait 30s")
+		a.ok("n1", http.MethodDelete, "kv/b/k", "")
+		a.do("wait 14m")
+		a.wantPage("n1", "/metrics", `rondo_warnings{code="gc_blocked"} 0`)
+		a.do("wait 90s")
+		a.wantPage("n1", "/v1/cluster/health", "On n1 and n2: garbage collection has been blocked")
+		a.wantPage("n1", "/v1/tombstones?node=n2", "n3 is dead")
+
+		a.do("start n3", "reconnected")
+		assert.Empty(t, a.healthSeenBy("n1").Warnings)
+	})
+}
+
+func TestHealthWarnsOfPausedHints(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"cluster 5"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", `{"sloppy":true}`)
+		owners := a.owners("b", "k")
+		fallbacks := slices.DeleteFunc(a.s.namesOfRunning(), func(name string) bool { return slices.Contains(owners, name) })
+		a.do("hints pause", "crash "+strings.Join(owners, " "), "wait 30s")
+		a.ok(fallbacks[0], http.MethodPut, "kv/b/k", "1")
+		a.do("wait 70s", "start "+strings.Join(owners, " "), "reconnected")
+		assert.Empty(t, a.healthSeenBy("n1").Warnings)
+
+		a.do("wait 65s")
+		a.wantOnlyWarning(api.WarningHintsStalled, `POST /v1/hints?node=NAME with the body {"paused":false}`, fallbacks...)
+		for _, name := range fallbacks {
+			a.ok("n1", http.MethodPost, "hints?node="+name, `{"paused":false}`)
+		}
+		a.do("wait 5s")
+		a.wantHealthyWithoutWarnings()
+		a.wantValue("n1", "kv/b/k?r=all", "1")
 	})
 }

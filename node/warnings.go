@@ -21,6 +21,12 @@ const journalWarningPeriod = time.Hour
 // refusalWarningPeriod is how long a write that was refused because of compaction is reported.
 const refusalWarningPeriod = time.Minute
 
+// hintsStalledAfter is how long hints for a live node may wait without a warning. It covers several retries.
+const hintsStalledAfter = time.Minute
+
+// gcBlockedAfter is how long garbage collection may be blocked without a warning. It covers a host's reboot.
+const gcBlockedAfter = 15 * time.Minute
+
 // ownWarnings lists the problems of this node itself. It must be cheap, and not block. A message says
 // what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset,
 // unless the message names its node and needs no prefix.
@@ -46,6 +52,18 @@ func (in *instance) ownWarnings() []api.Warning {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningWriteBacklog,
 			Message: "writes were refused within the last minute, because compaction on their replicas cannot keep up; write less, or add nodes.",
+		})
+	}
+	if in.repairer.HintsStalledFor() >= hintsStalledAfter {
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningHintsStalled,
+			Message: `hints for a live node are not being delivered, so reads may miss sloppy writes; GET /v1/hints?node=NAME says why, and if delivery is paused, POST /v1/hints?node=NAME with the body {"paused":false} resumes it.`,
+		})
+	}
+	if in.repairer.CollectionBlockedFor() >= gcBlockedAfter {
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningGCBlocked,
+			Message: "garbage collection has been blocked for at least 15 minutes, so deleted and expired keys accumulate on disk; GET /v1/tombstones?node=NAME says what it waits for.",
 		})
 	}
 	if in.clock.Status().NoMajority {
@@ -129,6 +147,8 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningBackupLocation:   0,
 		api.WarningClocksDisagree:   0,
 		api.WarningFormerMember:     0,
+		api.WarningGCBlocked:        0,
+		api.WarningHintsStalled:     0,
 		api.WarningJournalDeleted:   0,
 		api.WarningPeerPortBlocked:  0,
 		api.WarningProvisioning:     0,

@@ -18,9 +18,7 @@ func (c *Collector) Status() api.Tombstones {
 	ageSeconds := func(timestamp uint64) float64 {
 		return max(0, now.Sub(time.Unix(0, int64(timestamp))).Seconds())
 	}
-	c.mu.Lock()
-	lastBlockers := c.lastBlockers
-	c.mu.Unlock()
+	lastBlockers := c.recordedBlockers()
 
 	status := api.Tombstones{Collected: c.collected.Load(), Partitions: []api.TombstonesPartition{}}
 	for _, stat := range c.config.Store.TombstoneStats() {
@@ -96,6 +94,16 @@ type blocker struct {
 type blockers struct {
 	recordedAt time.Time
 	reasons    map[ring.ReplicaGroup]blocker
+
+	// since says when each blockage of a group with tombstones began, by the monotonic clock.
+	since map[blockage]time.Time
+}
+
+// blockage identifies a time during which a group is not collected. The return of a dead member ends
+// one, although the next rounds may still fail until that member has caught up.
+type blockage struct {
+	group        ring.ReplicaGroup
+	byDeadMember bool
 }
 
 // describe returns why and when a group was blocked, if it was.
@@ -109,11 +117,44 @@ func (b blockers) describe(group ring.ReplicaGroup, now time.Time) blocker {
 	return by
 }
 
-// recordBlockers saves the outcome of the last rounds for Status.
+// recordBlockers saves the outcome of the last rounds for Status and LongestBlockage.
 func (c *Collector) recordBlockers(reasons map[ring.ReplicaGroup]blocker) {
+	previous := c.recordedBlockers()
+	since := make(map[blockage]time.Time)
+	for _, stat := range c.config.Store.TombstoneStats() {
+		b := blockage{group: stat.ReplicaGroup, byDeadMember: c.waitsForDeadMember(stat.ReplicaGroup)}
+		if b.byDeadMember || reasons[b.group].reason != "" {
+			since[b] = cmp.Or(previous.since[b], time.Now())
+		}
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lastBlockers = blockers{recordedAt: c.config.Now(), reasons: reasons}
+	c.lastBlockers = blockers{recordedAt: c.config.Now(), reasons: reasons, since: since}
+}
+
+// recordedBlockers returns the outcome of the last rounds. Its maps never change.
+func (c *Collector) recordedBlockers() blockers {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lastBlockers
+}
+
+func (c *Collector) waitsForDeadMember(group ring.ReplicaGroup) bool {
+	layout := c.config.Membership.Layout()
+	return layout != nil && c.deadMemberBlocker(layout, group).reason != ""
+}
+
+// LongestBlockage returns for how long this process has seen a dead member or failing rounds keep the
+// tombstones of some group from being collected, or 0. Unlike Status, it does no I/O.
+func (c *Collector) LongestBlockage() (longest time.Duration) {
+	now := time.Now()
+	for b, since := range c.recordedBlockers().since {
+		if now.Sub(since) > longest && b.byDeadMember == c.waitsForDeadMember(b.group) {
+			longest = now.Sub(since)
+		}
+	}
+	return longest
 }
 
 // logBlocker logs the transitions between blocked and unblocked. Only RunRounds calls it.

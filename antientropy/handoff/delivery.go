@@ -109,6 +109,10 @@ type targetState struct {
 	// health changes.
 	scannedVersion uint64
 
+	// waitingSince is since when the target has been alive and has had hints, of which none was
+	// delivered. It is zero otherwise. The age of the hints would include the target's outage.
+	waitingSince time.Time
+
 	delivered uint64       // hints delivered since the node started
 	rate      pacing.Meter // hints delivered per second
 	lastError string       // error of the last pass, if operators should see it
@@ -139,6 +143,7 @@ func (d *Delivery) Run(ctx context.Context) {
 	defer passes.Wait()
 
 	for ctx.Err() == nil {
+		d.trackWaitingTargets()
 		for _, runPass := range d.ClaimDuePasses() {
 			passes.Go(func() {
 				runPass(ctx)
@@ -147,6 +152,40 @@ func (d *Delivery) Run(ctx context.Context) {
 		}
 		d.wake.Wait(ctx, d.timeUntilNextPass())
 	}
+}
+
+// trackWaitingTargets updates targetState.waitingSince.
+func (d *Delivery) trackWaitingTargets() {
+	stats, _ := d.config.Store.HintStats()
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	since := make(map[ring.NodeID]time.Time)
+	for _, stat := range stats {
+		if stat.Count > 0 && d.config.Membership.Alive(stat.Target) {
+			since[stat.Target] = cmp.Or(d.stateOf(stat.Target).waitingSince, time.Now())
+		}
+	}
+	for target, state := range d.targets {
+		state.waitingSince = since[target]
+	}
+}
+
+// LongestStall returns for how long delivery to some live target has been paused, disabled or failing
+// without any progress, or 0. It does no I/O.
+func (d *Delivery) LongestStall() (longest time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	for _, state := range d.targets {
+		// Other hints may wait for a good reason, as a former owner's do for the handover of their keys.
+		isBlocked := d.paused || d.config.Disabled || state.lastError != ""
+		if isBlocked && !state.waitingSince.IsZero() {
+			longest = max(longest, time.Since(state.waitingSince))
+		}
+	}
+	return longest
 }
 
 // Wake makes Run check for due passes immediately. It does not block.

@@ -657,3 +657,26 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		assert.Zero(t, owner.left(), "the hint for who gains nothing any more is still there")
 	})
 }
+
+func TestLongestStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestCluster(t, 3, nil)
+		sender := p.nodes[p.ids[0]]
+		target := p.nodes[p.ids[1]]
+		p.setDown(target.id, true)
+		sender.own(target, p.ownedBy(2000, sender, target))
+		linkWorksAt := time.Now().Add(12 * time.Minute)
+		p.meddle = func(envelope) fault { return fault{lost: time.Now().Before(linkWorksAt), takes: 3 * time.Second} }
+		sender.running(t)
+		time.Sleep(10 * time.Minute)
+		assert.Zero(t, sender.LongestStall(), "the target is dead")
+
+		p.setDown(target.id, false)
+		time.Sleep(2 * time.Minute)
+		assert.InDelta(t, 120, sender.LongestStall().Seconds(), 2, "the outage does not count")
+
+		time.Sleep(20 * time.Second)
+		require.Positive(t, sender.left())
+		assert.Less(t, sender.LongestStall(), 5*time.Second, "delivery is slow, but makes progress")
+	})
+}

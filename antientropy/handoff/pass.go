@@ -406,13 +406,14 @@ func (p *deliveryPass) deleteIfDelivered(h *hint) {
 		return
 	}
 
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.state.waitingSince = time.Time{}
 	if !slices.Contains(h.recipients, p.target) {
 		p.settled++
 		return
 	}
 	p.delivered++
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.state.delivered++
 	p.state.rate.Add(time.Now(), 1)
 }
