@@ -230,14 +230,14 @@ func (m *Manager) gatherFactsAndPlan(ctx context.Context, c api.RingChange, auto
 		return nil, nil, nil, err
 	}
 
-	var deadOrNew []ring.NodeID
+	var toProbe []ring.NodeID
 	for _, n := range next.AllMembers() {
-		if !v.inLayout(n.ID) || !v.node(n.ID).Alive {
-			deadOrNew = append(deadOrNew, n.ID)
+		if next.WillBeMember(n.ID) || !v.node(n.ID).Alive {
+			toProbe = append(toProbe, n.ID)
 		}
 	}
 	var probing sync.WaitGroup
-	probing.Go(func() { s.probeReports = m.fetchProgressReports(ctx, deadOrNew) })
+	probing.Go(func() { s.probeReports = m.fetchProgressReports(ctx, toProbe) })
 	s.recovering = m.fetchRecoveringGroups(ctx, v)
 	probing.Wait()
 	s.sizes = m.fetchGroupSizes(ctx, v) // last, because it is expensive for the members

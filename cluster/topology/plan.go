@@ -27,8 +27,8 @@ type planner struct {
 	sizes map[ring.NodeID][]GroupSize
 	// recovering holds the replica groups in which each member is recovering.
 	recovering map[ring.NodeID]recoveringGroups
-	// probeReports holds the reports of the probed nodes: new nodes and members that are considered
-	// dead, or all members for a forced failover.
+	// probeReports holds the reports of the probed nodes: the members after the change and those that are
+	// considered dead, or all members for a forced failover.
 	probeReports map[ring.NodeID]progressReport
 
 	// crossRegionBuckets is from Manager.crossRegionBuckets. It is set only if the change adds a primary
@@ -101,8 +101,8 @@ func (s *planner) planChange(c api.RingChange) (*api.RingPlan, *ring.Layout, err
 	return p, next, nil
 }
 
-// checkFreeSpace adds a risk for each new node whose disk is too small for the data that it would
-// receive. An automatic change is also refused.
+// checkFreeSpace adds a risk for each node that has no room for the data that it would receive. A new
+// node is then not added automatically. An operator may go ahead, because the sizes are estimates.
 func (s *planner) checkFreeSpace(change *resolvedChange, p *api.RingPlan) {
 	for _, n := range p.Nodes {
 		free := s.probeReports[ring.NodeID(n.ID)].FreeSpace
@@ -111,8 +111,9 @@ func (s *planner) checkFreeSpace(change *resolvedChange, p *api.RingPlan) {
 			continue
 		}
 		shortage := fmt.Sprintf("%s has %d MiB free, but would receive %d MiB", n.Name, free>>20, n.ReceivesBytes>>20)
-		p.Risk = slices.Insert(p.Risk, 0, shortage)
-		if s.automatic {
+		p.Risk = slices.DeleteFunc(p.Risk, func(risk string) bool { return risk == noKnownRisk })
+		p.Risk = slices.Insert(p.Risk, 0, shortage+": enlarge its volume, or the change fills it and stalls")
+		if s.automatic && !s.inLayout(ring.NodeID(n.ID)) {
 			change.addRefusal(`%s: give it a larger disk, or add it anyway with "add" or "replace" in POST /v1/cluster/ring (rondo ring add or replace)`, shortage)
 		}
 	}

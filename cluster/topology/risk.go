@@ -88,6 +88,8 @@ func describeFaultTolerance(live, replicas int) string {
 	}
 }
 
+const noKnownRisk = "none known: the change pauses if a node fails"
+
 // describeRisks describes what can go wrong with the change from next to its final layout, end.
 func (s *planner) describeRisks(next, end *ring.Layout) []string {
 	if next.IsRebuild() {
@@ -122,7 +124,7 @@ func (s *planner) describeRisks(next, end *ring.Layout) []string {
 	}
 	out = append(out, s.describeRegionRisks(next)...)
 	if len(out) == 0 {
-		out = append(out, "none known: the change pauses if a node fails")
+		out = append(out, noKnownRisk)
 	}
 	return append(out, "you can cancel the change until it completes")
 }
