@@ -80,6 +80,7 @@ type simulation struct {
 	partitions int            // partition count of the first ring
 	maxValue   int64          // applies to nodes started from now on; 0 = the default
 	autoRemove time.Duration  // applies to nodes started from now on; 0 = the default
+	reserve    int64          // see Config.Reserve
 	diskSize   int64          // of disks without a fault, in bytes; 0 = unknown, so no member is removed automatically
 	seenMu     sync.Mutex     // guards met
 	seenEvents eventCounts
@@ -484,7 +485,7 @@ func (s *simulation) open(h *simHost) error {
 		ProvisionFile: h.provisionFile, AdminPasswordFile: h.adminPasswordFile,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
 		Anonymous: "admin", Partitions: s.partitions, Cache: minCache, HintLimit: repair.hintLimit,
-		AutoReplace: simReplace, AutoRemove: s.autoRemove, MaxValue: s.maxValue,
+		AutoReplace: simReplace, AutoRemove: s.autoRemove, MaxValue: s.maxValue, Reserve: s.reserve,
 		machine: hostEnvironment{
 			listen: func(_, addr string) (net.Listener, error) { return handle.Listen(addr) },
 			now:    h.clock.now,

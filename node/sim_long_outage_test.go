@@ -1,14 +1,17 @@
 package node
 
 import (
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -59,5 +62,36 @@ func TestHealthWarnsOfPausedHints(t *testing.T) {
 		a.do("wait 5s")
 		a.wantHealthyWithoutWarnings()
 		a.wantValue("n1", "kv/b/k?r=all", "1")
+	})
+}
+
+// The disks fill up while a member is dead, and the operator follows the advice (I23).
+func TestAdviceForFullDisksWorks(t *testing.T) {
+	effort.Require(t, effort.Full)
+	race.SkipSlow(t)
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.s.diskSize = 64 << 20 // the smallest that is supported
+		a.s.reserve = 16 << 20  // the default with memtables of the real size
+		a.do("cluster 4")
+		a.createBucket("cache", `{"resolve":"lww"}`)
+		a.do("crash n4", "wait 30s")
+		value := make([]byte, 100_000)
+		random := rand.NewChaCha8([32]byte{})
+		for _, key := range numberedKeys(1000) {
+			_, _ = random.Read(value) // it never fails
+			a.call("n1", http.MethodPut, "kv/cache/"+key, string(value), "Content-Type", "application/octet-stream")
+			time.Sleep(20 * time.Millisecond)
+		}
+		a.wantPage("n1", "/v1/cluster/health", "A removal stalls on full disks: first make room on n")
+
+		plan := a.ok("n1", http.MethodPost, "cluster/ring", `{"remove":["n4"],"dry_run":true}`)
+		assert.Contains(t, plan.Body, "the change fills it and stalls")
+		assert.Contains(t, a.healthMessage("n1"), "DELETE /v1/buckets/BUCKET?drop=true")
+
+		a.ok("n1", http.MethodDelete, "buckets/cache?drop=true", "")
+		a.do("wait 90s")
+		assert.NotContains(t, causesIn(a.healthSeenBy("n1")), "n1 disk_full")
+		a.change("remove n4")
+		a.ok("n1", http.MethodPut, "kv/orders/k?w=all", "1")
 	})
 }

@@ -72,7 +72,7 @@ func (c *Collector) deadMemberBlocker(layout *ring.Layout, group ring.ReplicaGro
 			return blocker{id, "region " + region + " is unreachable and may still hold deleted values: reconnect it or remove it"}
 		}
 		if !layout.Owns(id, group.Partition, group.N) {
-			return blocker{id, c.config.NodeName(id) + " is dead and may hold sloppy writes as a fallback replica: restart it, replace it or remove it"}
+			return blocker{id, c.config.NodeName(id) + " is dead and may hold sloppy writes as a fallback replica: restart it, replace it, or remove it if the other disks have room for its data"}
 		}
 		return blocker{id, c.config.NodeName(id) + " is dead and may still hold deleted values: restart it or replace it"}
 	}

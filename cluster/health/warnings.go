@@ -38,12 +38,25 @@ func Warnings(cluster *api.Cluster, reports []Report) []api.Warning {
 		warnings = append(warnings, api.Warning{Code: api.WarningRingConflict, Nodes: nodes, Message: "Ring conflict: " + conflict.Message + "."})
 	}
 	if removal := cluster.AutoRemoval; removal != nil && !isOutOfService(cluster) {
-		warnings = append(warnings, api.Warning{Code: api.WarningAutoRemoval, Nodes: removal.Nodes, Message: removal.Message})
+		warnings = append(warnings, api.Warning{Code: api.WarningAutoRemoval, Nodes: removal.Nodes, Message: removal.Message + describeRoomForRemoval(reports)})
 	}
 	warnings = append(warnings, mismatchWarnings(cluster.Members)...)
 	warnings = append(warnings, peerPortWarnings(cluster.Members, reports)...)
 	warnings = append(warnings, udpWarnings(cluster.Members, reports)...)
 	return append(warnings, mergeOwnWarnings(reports)...)
+}
+
+// describeRoomForRemoval returns a sentence that qualifies any advice to remove a member if disks are
+// full, and "" otherwise.
+func describeRoomForRemoval(reports []Report) string {
+	var full []string
+	for _, report := range reports {
+		full = append(full, nodesWith(report.Impairments, api.CauseDiskFull)...)
+	}
+	if len(full) == 0 {
+		return ""
+	}
+	return " A removal stalls on full disks: first make room on " + nameList(full) + "."
 }
 
 func isOutOfService(cluster *api.Cluster) bool {

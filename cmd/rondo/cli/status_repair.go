@@ -60,7 +60,7 @@ func nodeWarnings(node *api.Node, reportedGroups map[string]bool) []string {
 		warn("is not ready: %s", node.Reason)
 	}
 	if node.Disk.Full {
-		warn("rejects new values: its free disk space is below the reserve of %s. Delete keys, or free some space.", shell.Bytes(node.Disk.ReserveBytes))
+		warn("rejects new values: its free disk space is below the reserve of %s. Enlarge its volume, delete other files on it, or drop a bucket that you do not need.", shell.Bytes(node.Disk.ReserveBytes))
 	}
 	if node.Repair.Recovering > 0 {
 		warn("lost data or has outdated data: it does not count in read quorums for %s until it has synced with all other replicas.", shell.Plural(node.Repair.Recovering, "partition"))

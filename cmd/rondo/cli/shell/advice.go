@@ -36,7 +36,7 @@ var adviceByCode = map[api.Code]string{
 	api.CodeRingUnavailable:     "rondo status shows which members are down; try again when a majority of them is up",
 	api.CodeQuorumUnavailable:   "rondo status shows which nodes are down",
 	api.CodeQuorumTimeout:       "try again with a longer --timeout; rondo status shows which nodes are slow or down",
-	api.CodeInsufficientStorage: "free some disk space; rondo status --all shows how much is left",
+	api.CodeInsufficientStorage: "rondo status --all shows which disks are full, and how to free space",
 	api.CodeOverloaded:          "try again in a moment, with fewer concurrent requests",
 	api.CodeContention:          "try again, with fewer concurrent requests for the key; rondo explain shows its lock",
 	api.CodeNotReady:            "wait until \"rondo health --ready\" succeeds, or use another node with --node",

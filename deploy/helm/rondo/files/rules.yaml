@@ -64,7 +64,7 @@ groups:
           summary: The disk of {{ $labels.instance }} is full, and the node rejects new values.
           description: >-
             Writes succeed only while enough other replicas have space. Enlarge the volume, or
-            delete keys or log files.
+            drop a bucket that you do not need. Never delete files in the data directory.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodiskfull
 
       - alert: RondoTwoRings
@@ -276,9 +276,10 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: Member {{ $labels.member }} has blocked tombstone collection for two hours, so deletes free no disk space.
+          summary: Member {{ $labels.member }} has blocked tombstone collection for two hours, so deleted and expired keys accumulate.
           description: >-
-            Run "rondo tombstones" to see why. If the member is down, restart, replace or remove it.
+            Run "rondo tombstones" to see why. If the member is down, restart or replace it, or
+            remove it if the other disks have room for its data.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondotombstonesblocked
 
       - alert: RondoDataMissing
