@@ -140,7 +140,7 @@ func (r *Repairer) handleOffer(ctx context.Context, _ ring.NodeID, layout *ring.
 
 // mergeOffered merges the objects that are safe to merge, and waits until they are on disk.
 func (r *Repairer) mergeOffered(ctx context.Context, layout *ring.Layout, objects []message.Object) (offerResponse, error) {
-	recovering := toSet(r.config.Store.RecoveringGroups())
+	postponed := r.recovery.groupsThatPostponeOffers(layout)
 	results := make(offerResponse, len(objects))
 	task := r.config.Throttle.Begin(pacing.Rebalancing)
 	for i, object := range objects {
@@ -148,13 +148,10 @@ func (r *Repairer) mergeOffered(ctx context.Context, layout *ring.Layout, object
 			return nil, err
 		}
 		group := r.groupOf(layout, object.Key)
-		// A recovering replica may lack the timestamps that reveal deleted versions. But an owner's
-		// recovery may be waiting for the end of a ring change, which it must not block.
-		mayBlockChange := layout.Phase() != ring.Stable && isOwner(layout, group, r.self)
 		switch {
 		case !isOwnerOrPending(layout, group, r.self):
 			results[i].failure = fmt.Sprintf("this node does not own partition %d (n=%d)", group.Partition, group.N)
-		case recovering[group] && !mayBlockChange:
+		case postponed[group]:
 			results[i].failure = "this node must first sync with the other owners"
 		default:
 			results[i] = r.mergeIfSafe(object)

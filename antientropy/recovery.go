@@ -131,6 +131,27 @@ func (r *recovery) needsSyncWith(peer ring.NodeID) bool {
 	})
 }
 
+// groupsThatPostponeOffers returns the recovering groups that cannot judge an offered object yet. They
+// would take a version that they have lost for a deleted one, or lack the timestamps that reveal one.
+//
+// A ring change may wait for an offer, while an owner's recovery waits for the end of that change. Such
+// an owner therefore postpones offers only until it has what the surviving owners can give it.
+func (r *recovery) groupsThatPostponeOffers(layout *ring.Layout) map[ring.ReplicaGroup]bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	postponed := make(map[ring.ReplicaGroup]bool)
+	for _, group := range r.reload() {
+		mayWaitForChange := layout.Phase() != ring.Stable && isOwner(layout, group, r.self)
+		mayHaveMore := func(peer ring.NodeID) bool {
+			// canFinish keeps discarding the syncs with peers that have lost their data too.
+			return !r.hasSyncedWith(layout, group, peer) && !r.peerSyncs.get(group, peer).peerRecovering
+		}
+		postponed[group] = !mayWaitForChange || slices.ContainsFunc(survivingOwners(layout, group, r.self), mayHaveMore)
+	}
+	return postponed
+}
+
 // detectRollback compares a peer's collected timestamps with the local stable timestamps.
 //
 // No owner collects up to a timestamp until all owners have durably stored it as stable. So if the
