@@ -141,6 +141,11 @@ test-system: e2e faults clients conformance dynamodb openapi deploy-test browser
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
 	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h RACE_SLOW_TESTS=true SYSTEM_GOMAXPROCS=
 
+.PHONY: upgrade-test
+upgrade-test: RONDO_EFFORT = nightly
+upgrade-test: ## a rolling upgrade from the previous release, under load; needs curl and the Git history
+	$(SYSTEM_TEST) -run '^TestUpgradeFromPreviousRelease$$' ./internal/test/e2e
+
 .PHONY: soak
 soak: ## mixed workloads under faults for DURATION, with results in bin/soak; needs root, ip, nft
 	rm -rf bin/soak

@@ -24,6 +24,8 @@ jobs:
           # The time selects seeds that have never been run. The log shows the seed of a failure.
           - name: simulation
             command: make sim SEEDS=500 FIRST="$(date +%s)" TIMEOUT=5h
+          - name: upgrade
+            command: make upgrade-test
           - name: vulnerabilities
             command: make vulncheck
           - name: YCSB driver
@@ -31,6 +33,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
+          fetch-depth: 0 # the upgrade test builds the previous release
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:

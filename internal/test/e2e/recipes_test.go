@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -148,6 +149,10 @@ type scenario struct {
 	check      func(env *recipeEnv) // optional; makes further assertions after the recipe
 	secured    bool                 // the nodes and the script have a cluster secret
 	backupTo   bool                 // the nodes have a backup location
+	// upgradeFrom is the program that the nodes run until this build is installed. With "", they begin
+	// with this build, and nextBinary is installed.
+	upgradeFrom string
+	drainDelay  string // the nodes' --drain-delay; "" = off
 	// allowedFailures is how many requests may fail because they were in flight when a node was
 	// killed or closed a connection.
 	allowedFailures int
@@ -236,6 +241,9 @@ func newRecipeEnv(t *testing.T, p scenario) *recipeEnv {
 	if p.backupTo {
 		flags = append(flags, "--backup-to", t.TempDir())
 	}
+	if p.drainDelay != "" {
+		flags = append(flags, "--drain-delay", p.drainDelay)
+	}
 	zoned := func(i int) []string {
 		if !p.zones {
 			return nil
@@ -243,6 +251,7 @@ func newRecipeEnv(t *testing.T, p scenario) *recipeEnv {
 		return []string{"--zone", string(rune('a' + i/2))}
 	}
 	env.nodes = startClusterWith(t, p.members, func(i int, p *proc.Process) {
+		p.Binary = cmp.Or(env.scenario.upgradeFrom, binary)
 		p.Args = slices.Concat(flags, zoned(i))
 		p.Env = append(p.Env, "RONDO_ANONYMOUS=admin") // the workload does not authenticate
 		if env.scenario.secured {
@@ -356,7 +365,10 @@ func (env *recipeEnv) serve(w http.ResponseWriter, r *http.Request) {
 	case "stop":
 		err = p.Stop(10 * time.Second)
 	case "install":
-		p.Binary, err = nextBinary()
+		p.Binary = binary
+		if env.scenario.upgradeFrom == "" {
+			p.Binary, err = nextBinary()
+		}
 		env.upgradedNodes[name] = true
 	case "wipe":
 		err = os.RemoveAll(p.Data)
