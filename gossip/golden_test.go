@@ -31,6 +31,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("flag has-data", flagHasData),
 		golden.Constant("flag out-of-service", flagOutOfService),
 		golden.Constant("flag disk-failed", flagDiskFailed),
+		golden.Constant("flag disk-suspect", flagDiskSuspect),
 		golden.Exact("layout notice", stamp, stamp.encode(stampNotice), readStamp),
 		golden.Exact("layout query", stamp, stamp.encode(stampQuery), readStamp),
 		golden.JSON("ring summary", ringSummary{

@@ -52,6 +52,7 @@ func TestGoldenSamples(t *testing.T) {
 		listing("tombstone and expiring sibling", ListingEntry{State: vclock.Mixed, LastExpiry: 2}),
 		golden.Bytes("leaf key", AppendLeafKey(nil, group, 4)),
 		golden.Bytes("tree generation key", TreeGenerationKey(258)),
+		golden.Bytes("GC entry without values", GCEntry(false)),
 		golden.Bytes("GC key", AppendGCKey(nil, group, 4, "bucket", "name")),
 		golden.Bytes("field key", AppendFieldKey(nil, 1, "entry")),
 		golden.Bytes("field index key", FieldIndexKey(1)),
