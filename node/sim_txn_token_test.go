@@ -225,9 +225,10 @@ func TestTxnTokenExpiresWithOneWrite(t *testing.T) {
 	})
 }
 
-// No round of garbage collection is possible, so only n1 learns of the tokens. Each node has led some of them.
+// Garbage collection is off, so only n1 learns of the tokens. Each node has led some of them.
 func TestTxnTokenExpiryNeedsNoParticularOwner(t *testing.T) {
-	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"set collection=off", "cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", linearizableSettings)
 		tokens := a.expireTokens(30)
 		a.do("crash n2", "wait 10s")
 		require.Equal(t, len(tokens), a.countStoredValues(tokens), "expired tokens")
