@@ -43,6 +43,20 @@ func TestHealthWarnsOfBlockedCollection(t *testing.T) {
 	})
 }
 
+func TestStalledRingChangeBlocksCollectionButNotMarkers(t *testing.T) {
+	withAPI(t, []string{"deploy join=all eu=4", "puts n1 k 20 v", "backlog"}, func(t *testing.T, a *apiTest) {
+		a.want("remove n4", "agreed")
+		a.ok("n1", http.MethodPut, "kv/b/k?ttl=1s", "1")
+		a.do("wait 1m")
+		assert.Zero(t, a.s.storedValues(t, "b", "k"))
+		var longest time.Duration
+		for _, h := range a.s.hosts {
+			longest = max(longest, h.running().repairer.CollectionBlockedFor())
+		}
+		assert.Greater(t, longest, 20*time.Second)
+	})
+}
+
 func TestHealthWarnsOfPausedHints(t *testing.T) {
 	race.SkipSlow(t)
 	withAPI(t, []string{"cluster 5"}, func(t *testing.T, a *apiTest) {

@@ -57,13 +57,13 @@ func (in *instance) ownWarnings() []api.Warning {
 	if in.repairer.HintsStalledFor() >= hintsStalledAfter {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningHintsStalled,
-			Message: `hints for a live node are not being delivered, so reads may miss sloppy writes; GET /v1/hints?node=NAME says why, and if delivery is paused, POST /v1/hints?node=NAME with the body {"paused":false} resumes it.`,
+			Message: `hints for a live node are not being delivered, so reads may miss sloppy writes; with the name of each of these nodes, GET /v1/hints?node=NAME says why, and if delivery is paused, POST /v1/hints?node=NAME with the body {"paused":false} resumes it.`,
 		})
 	}
 	if in.repairer.CollectionBlockedFor() >= gcBlockedAfter {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningGCBlocked,
-			Message: "garbage collection has been blocked for at least 15 minutes, so deleted and expired keys accumulate on disk; GET /v1/tombstones?node=NAME says what it waits for.",
+			Message: "garbage collection has been blocked for at least 15 minutes, so deleted and expired keys accumulate on disk; with the name of one of these nodes, GET /v1/tombstones?node=NAME says what it waits for.",
 		})
 	}
 	if in.clock.Status().NoMajority {

@@ -177,7 +177,7 @@ func (c *Collector) Run(ctx context.Context) {
 func (c *Collector) RunRounds(ctx context.Context) {
 	layout := c.config.Membership.Layout()
 	if layout == nil || ringChangeBlocker(layout) != "" {
-		c.recordBlockers(nil) // Status reports a ring change, but it needs no warning
+		c.recordBlockers(nil) // Status reports a ring change, but it needs no log message
 		return
 	}
 

@@ -120,10 +120,12 @@ func (b blockers) describe(group ring.ReplicaGroup, now time.Time) blocker {
 // recordBlockers saves the outcome of the last rounds for Status and LongestBlockage.
 func (c *Collector) recordBlockers(reasons map[ring.ReplicaGroup]blocker) {
 	previous := c.recordedBlockers()
+	layout := c.config.Membership.Layout()
+	isRingChanging := layout != nil && ringChangeBlocker(layout) != ""
 	since := make(map[blockage]time.Time)
 	for _, stat := range c.config.Store.TombstoneStats() {
 		b := blockage{group: stat.ReplicaGroup, byDeadMember: c.waitsForDeadMember(stat.ReplicaGroup)}
-		if b.byDeadMember || reasons[b.group].reason != "" {
+		if b.byDeadMember || isRingChanging || reasons[b.group].reason != "" {
 			since[b] = cmp.Or(previous.since[b], time.Now())
 		}
 	}
@@ -145,8 +147,8 @@ func (c *Collector) waitsForDeadMember(group ring.ReplicaGroup) bool {
 	return layout != nil && c.deadMemberBlocker(layout, group).reason != ""
 }
 
-// LongestBlockage returns for how long this process has seen a dead member or failing rounds keep the
-// tombstones of some group from being collected, or 0. Unlike Status, it does no I/O.
+// LongestBlockage returns for how long this process has seen a dead member, a ring change or failing
+// rounds keep the tombstones of some group from being collected, or 0. Unlike Status, it does no I/O.
 func (c *Collector) LongestBlockage() (longest time.Duration) {
 	now := time.Now()
 	for b, since := range c.recordedBlockers().since {
