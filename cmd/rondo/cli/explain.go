@@ -18,7 +18,8 @@ import (
 
 const explainHelp = `Query every replica of a key directly and show the responses side by side. Equal
 digests mean that the stored objects are identical. The output includes expired
-values that have not been garbage collected yet.
+values that have not been garbage collected yet, as tombstones if their content
+has already been discarded.
 
 Up to two further nodes always appear as fallback replicas. They normally have
 nothing, but may hold a hint for an owner that was down, or data from an earlier
