@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -79,9 +80,11 @@ func selectOperations(operations []api.Operation, results []api.Result, matches 
 func (c *Client) retryOverloadedOperations(ctx context.Context, bucket string, operations []api.Operation, results []api.Result) {
 	for {
 		refused, positions := selectOperations(operations, results, canResendAfterOverload)
-		if len(refused) == 0 || !waitAfterOverload(ctx, c.call.deadline, minOverloadDelay) {
+		lastRound := time.Since(c.call.started)
+		if len(refused) == 0 || !waitAfterOverload(ctx, c.call.deadline, minOverloadDelay, lastRound) {
 			return
 		}
+		*c.call = call{deadline: c.call.deadline, lastRound: lastRound} // it queues like a new call
 		retried, err := c.sendBatchRound(ctx, bucket, refused)
 		if err != nil {
 			recordFailedResend(err, operations, results, positions)
@@ -205,6 +208,8 @@ func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 // options as Batch. It holds the values of one response at a time, and each batch has its own time limit.
 func (c *Client) GetAll(ctx context.Context, bucket string, keys []string) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
+		c := c // changes apply to this iteration only
+
 		// Once a whole request has failed, later ones are skipped: they would only time out too.
 		failed := c.options.checkGetAll()
 		limit := api.MaxBatch
@@ -216,6 +221,9 @@ func (c *Client) GetAll(ctx context.Context, bucket string, keys []string) iter.
 				if !yield(objectOf(bucket, part[i], &results[i])) {
 					return
 				}
+			}
+			if len(results) > 0 && !slices.ContainsFunc(results, isAdmitted) {
+				c = c.WithoutOverloadRetries() // or each further batch could wait out a time limit too
 			}
 			keys = keys[len(results):]
 			limit = min(2*limit, api.MaxBatch)
@@ -229,6 +237,10 @@ func (c *Client) GetAll(ctx context.Context, bucket string, keys []string) iter.
 			}
 		}
 	}
+}
+
+func isAdmitted(result api.Result) bool {
+	return result.Code != api.CodeOverloaded
 }
 
 // leadingDistinctKeys returns the longest prefix of keys that has no duplicates.

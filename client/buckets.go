@@ -94,7 +94,8 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (delet
 	if err != nil {
 		return 0, err
 	}
-	defer func() { c.limiters.requests.release(err) }()
+	held := &slot{limiter: &c.limiters.requests}
+	defer func() { held.release(err) }()
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -113,7 +114,7 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (delet
 			return json.Unmarshal(line, &progress)
 		},
 	}
-	err = c.retryOverloaded(ctx, deadline, func() error {
+	err = c.retryOverloaded(ctx, deadline, held, func() error {
 		_, err := c.streamLines(ctx, r)
 		return err
 	})

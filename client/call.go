@@ -8,8 +8,10 @@ import (
 // call is one call of the application, with all its requests and retries. It is used by one goroutine.
 type call struct {
 	deadline        time.Time
-	hasDefaultLimit bool // neither Config.Timeout nor the context has set the deadline
-	hasStarted      bool // it has had a slot of a limiter
+	hasDefaultLimit bool          // neither Config.Timeout nor the context has set the deadline
+	hasStarted      bool          // it has had a slot of a limiter
+	started         time.Time     // when it got the first one
+	lastRound       time.Duration // how long the nodes took to refuse it as overloaded; 0 if they have not
 }
 
 // newCall starts the time limit of a call.
@@ -22,12 +24,12 @@ func (c *Client) newCall(ctx context.Context) call {
 
 // maxWait returns how long a call may wait for a slot or a retry, so that its request still has time to succeed.
 // Otherwise, under overload, each slot would go to a call that is about to give up.
-func maxWait(ctx context.Context, callDeadline time.Time) time.Duration {
+func maxWait(ctx context.Context, callDeadline time.Time, lastRound time.Duration) time.Duration {
 	left := time.Until(callDeadline)
 	if deadline, ok := ctx.Deadline(); ok {
 		left = min(left, time.Until(deadline))
 	}
-	return left - min(left/4, responseGrace)
+	return left - max(min(left/4, responseGrace), lastRound)
 }
 
 // beginCall returns a client whose requests all belong to one new call.

@@ -36,9 +36,10 @@ type Error struct {
 	RetryAfter  time.Duration // the Retry-After header; 0 if absent
 	Err         error         // the error of the transport, or of the context that ended the call; may be nil
 
-	date             time.Time // the Date header; zero if absent
-	closesConnection bool      // the response had "Connection: close"
-	followsUncertain bool      // an earlier attempt of the same write may have been applied
+	date             time.Time     // the Date header; zero if absent
+	roundTime        time.Duration // how long the round through the nodes took
+	closesConnection bool          // the response had "Connection: close"
+	followsUncertain bool          // an earlier attempt of the same write may have been applied
 }
 
 // Error returns the detail, code, outcome and trace ID in one line.

@@ -122,10 +122,11 @@ func (c *Client) doIdempotent(ctx context.Context, r Request, out api.Response) 
 	if err != nil {
 		return err
 	}
-	defer func() { c.limiters.requests.release(err) }()
+	held := &slot{limiter: &c.limiters.requests}
+	defer func() { held.release(err) }()
 	write := &idempotentWrite{sender: c.senders.acquire()}
 	defer c.senders.release(write.sender)
-	return c.retryIdempotentWrite(ctx, deadline, write, r, out)
+	return c.retryIdempotentWrite(ctx, deadline, held, write, r, out)
 }
 
 // patchExisting sends a patch with the condition Exists. That needs an idempotency key to be retried in a
@@ -151,8 +152,9 @@ func (c *Client) patchExisting(ctx context.Context, r Request, out *api.Object) 
 }
 
 // retryIdempotentWrite sends a write until it gets a definite response, at most maxTries times, and
-// until the deadline. Like any other request, it fails immediately if no node is reachable.
-func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, write *idempotentWrite, r Request, out api.Response) error {
+// until the deadline. Like any other request, it fails immediately if no node is reachable. held is nil
+// for the renewal or release of a lock, which treats overload like any temporary error.
+func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, held *slot, write *idempotentWrite, r Request, out api.Response) error {
 	corrections := 0
 	for try := 1; ; try++ {
 		if !write.uncertain {
@@ -162,6 +164,7 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, w
 		}
 		r.Header.Set(idempotencyKeyHeader, write.key)
 		r.keyIssued = write.issued.Round(0)
+		began := time.Now()
 		err := c.sendRound(ctx, c.roundLimit(deadline), r, out)
 		var e *Error
 		if !errors.As(err, &e) {
@@ -184,13 +187,18 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, w
 		if e.Outcome == api.Unknown {
 			write.uncertain = true
 		}
-		if e.Code == api.CodeOverloaded {
+		var canRetry bool
+		switch {
+		case e.Code == api.CodeOverloaded && held != nil:
 			try-- // only the deadline limits these rounds
-		}
-		if !IsTemporary(err) || e.Code == CodeUnreachable || try >= maxTries {
+			e.roundTime = time.Since(began)
+			canRetry = held.waitOutOverload(ctx, deadline, e)
+		case !IsTemporary(err) || e.Code == CodeUnreachable || try >= maxTries:
 			return err
+		default:
+			canRetry = waitBriefly(ctx, deadline, try, e)
 		}
-		if !waitToRetry(ctx, deadline, try, e) {
+		if !canRetry {
 			e.Err = cmp.Or(e.Err, context.Cause(ctx))
 			return err
 		}

@@ -60,14 +60,17 @@ func (l *limiter) acquire(ctx context.Context, call *call) error {
 			return notSentError(err)
 		}
 	}
-	call.hasStarted = true
+	if !call.hasStarted {
+		call.hasStarted = true
+		call.started = time.Now()
+	}
 	return nil
 }
 
 func (l *limiter) wait(ctx context.Context, call *call) error {
 	if !call.hasDefaultLimit {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, maxWait(ctx, call.deadline))
+		ctx, cancel = context.WithTimeout(ctx, maxWait(ctx, call.deadline, call.lastRound))
 		defer cancel()
 	}
 	granted, leave := l.enqueue(call)
@@ -151,6 +154,36 @@ func (l *limiter) passOnLocked() {
 		}
 	}
 	l.free++
+}
+
+// slot is an acquired slot of a limiter, which its request gives up while it waits after overload.
+type slot struct {
+	limiter    *limiter
+	isReleased bool
+}
+
+// release is limiter.release, unless the slot is already released.
+func (s *slot) release(err error) {
+	if !s.isReleased {
+		s.isReleased = true
+		s.limiter.release(err)
+	}
+}
+
+// waitOutOverload lends the slot to other calls during waitAfterOverload, and reports whether it is back in
+// time. The request queues like a new call, so that it starves none, but its deadline is not extended.
+func (s *slot) waitOutOverload(ctx context.Context, deadline time.Time, refusal *Error) bool {
+	s.release(refusal)
+	if !waitAfterOverload(ctx, deadline, refusal.RetryAfter, refusal.roundTime) {
+		return false
+	}
+	queued := time.Now()
+	if s.limiter.acquire(ctx, &call{deadline: deadline, lastRound: refusal.roundTime}) != nil {
+		refusal.roundTime += time.Since(queued) // so that an update or a transaction gives up too
+		return false
+	}
+	s.isReleased = false
+	return true
 }
 
 func notSentError(cause error) *Error {

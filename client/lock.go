@@ -234,8 +234,9 @@ func (l *Lock) create(ctx context.Context) error {
 
 	result := make(chan error, 1)
 	go func() {
-		err := l.send(context.WithoutCancel(ctx), deadline, &l.creation)
-		l.client.limiters.requests.release(err)
+		held := &slot{limiter: &l.client.limiters.requests}
+		err := l.send(context.WithoutCancel(ctx), deadline, held, &l.creation)
+		held.release(err)
 		result <- err
 	}()
 	select {
@@ -410,9 +411,9 @@ func (l *Lock) sendUntilAnswered(ctx context.Context, deadline time.Time, write 
 	defer func() { leases.release(err) }()
 
 	for try := 1; ; try++ {
-		err := l.send(ctx, deadline, write)
+		err := l.send(ctx, deadline, nil, write)
 		var e *Error
-		if !errors.As(err, &e) || !IsTemporary(err) || !waitToRetry(ctx, deadline, try, e) {
+		if !errors.As(err, &e) || !IsTemporary(err) || !waitBriefly(ctx, deadline, try, e) {
 			return err
 		}
 	}
@@ -420,14 +421,14 @@ func (l *Lock) sendUntilAnswered(ctx context.Context, deadline time.Time, write 
 
 // send makes one attempt at a write, and records the new revision and the earliest possible time of the
 // write.
-func (l *Lock) send(ctx context.Context, deadline time.Time, write *lockWrite) error {
+func (l *Lock) send(ctx context.Context, deadline time.Time, held *slot, write *lockWrite) error {
 	if limit := time.Now().Add(l.attemptTimeout()); limit.Before(deadline) {
 		deadline = limit
 	}
 	l.latest = write
 	write.deadline = deadline
 	var written api.Object
-	if err := l.client.retryIdempotentWrite(ctx, deadline, &write.idempotentWrite, write.request, &written); err != nil {
+	if err := l.client.retryIdempotentWrite(ctx, deadline, held, &write.idempotentWrite, write.request, &written); err != nil {
 		return err
 	}
 	write.uncertain = false

@@ -209,3 +209,61 @@ func TestRetriesKeepThroughput(t *testing.T) {
 		assert.Less(t, requests.Load(), int64(callers*(1+duration/minOverloadDelay)), "requests sent")
 	})
 }
+
+// The other call keeps the only slot until the refused one has given up.
+func TestRefusedCallsDoNotDelayOthers(t *testing.T) {
+	forEachKindOfCall(t, func(t *testing.T, call func(context.Context, *Client) error) {
+		c := cluster(t, atFirst(1, overloaded, success))
+		c.limiters = newLimiters(1)
+		began := time.Now()
+		refused := make(chan error, 1)
+		go func() { refused <- call(t.Context(), c) }()
+		synctest.Wait()
+		assert.True(t, c.limiters.requests.tryAcquire(), "the slot is free during the wait")
+
+		err := <-refused
+		assert.ErrorContains(t, err, "overloaded")
+		assert.Equal(t, api.NotApplied, outcomeOf(err))
+		assert.LessOrEqual(t, time.Since(began), defaultTimeout)
+		assert.False(t, c.limiters.requests.tryAcquire(), "the slot is released only once")
+	})
+}
+
+func TestSlowRefusalsStayNotApplied(t *testing.T) {
+	forEachKindOfCall(t, func(t *testing.T, call func(context.Context, *Client) error) {
+		c := cluster(t, after(3*time.Second, overloaded))
+		for range 20 { // the time of the last attempt is random
+			err := call(t.Context(), c)
+			assert.ErrorContains(t, err, "overloaded")
+			assert.Equal(t, api.NotApplied, outcomeOf(err))
+		}
+	})
+}
+
+func TestLockSurvivesARefusedRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		written := respond(200, `{"context":"1"}`)
+		refuse := func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Retry-After", "1")
+			overloaded(w, r)
+		}
+		for range 20 { // a wait with jitter would sometimes be short enough
+			c := cluster(t, atFirst(1, written, atFirst(1, refuse, written)))
+			lock, err := c.With(Options{TTL: 3 * time.Second}).Lock(t.Context(), "b", "k", nil)
+			require.NoError(t, err)
+			time.Sleep(3500 * time.Millisecond)
+			assert.NoError(t, lock.Unlock())
+		}
+	})
+}
+
+func TestGetAllWaitsOutOverloadOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, respond(200, `{"results":[`+problemOverloaded+`]}`))
+		began := time.Now()
+		for _, err := range c.GetAll(t.Context(), "b", []string{"k", "k", "k"}) { // a batch each
+			assert.ErrorContains(t, err, "overloaded")
+		}
+		assert.Less(t, time.Since(began), defaultTimeout)
+	})
+}

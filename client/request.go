@@ -113,8 +113,9 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) (err error
 	if err != nil {
 		return err
 	}
-	defer func() { c.limiters.requests.release(err) }()
-	return c.retryOverloaded(ctx, until, func() error {
+	held := &slot{limiter: &c.limiters.requests}
+	defer func() { held.release(err) }()
+	return c.retryOverloaded(ctx, until, held, func() error {
 		return c.sendRound(ctx, min(time.Until(until), c.timeLimit()), r, out)
 	})
 }

@@ -23,9 +23,14 @@ var retryBackoff = pacing.Backoff{Initial: 25 * time.Millisecond, Max: time.Seco
 // It returns false if ctx ends first, and at once if the attempt would be after the deadline.
 func waitToRetry(ctx context.Context, deadline time.Time, try int, e *Error) bool {
 	if e.Code == api.CodeOverloaded {
-		return waitAfterOverload(ctx, deadline, e.RetryAfter)
+		return waitAfterOverload(ctx, deadline, e.RetryAfter, e.roundTime)
 	}
-	delay := retryDelay(try, e)
+	return waitBriefly(ctx, deadline, try, e)
+}
+
+// waitBriefly is waitToRetry without the longer wait after overload, which a lease cannot afford.
+func waitBriefly(ctx context.Context, deadline time.Time, try int, e *Error) bool {
+	delay := backoffDelay(try, e)
 	return delay < time.Until(deadline) && sleep(ctx, delay)
 }
 
@@ -33,6 +38,10 @@ func retryDelay(try int, e *Error) time.Duration {
 	if e.Code == api.CodeOverloaded {
 		return overloadDelay(e.RetryAfter, maxTimeLimit)
 	}
+	return backoffDelay(try, e)
+}
+
+func backoffDelay(try int, e *Error) time.Duration {
 	limit := retryBackoff.Delay(try+1, 0)
 	return max(limit/2+rand.N(limit/2), e.RetryAfter)
 }
@@ -50,8 +59,8 @@ func overloadDelay(retryAfter, limit time.Duration) time.Duration {
 
 // waitAfterOverload is waitToRetry after api.CodeOverloaded. It leaves time for the next attempt, because
 // one that is cut short would turn a certain refusal into an unknown outcome.
-func waitAfterOverload(ctx context.Context, deadline time.Time, retryAfter time.Duration) bool {
-	limit := maxWait(ctx, deadline)
+func waitAfterOverload(ctx context.Context, deadline time.Time, retryAfter, lastRound time.Duration) bool {
+	limit := maxWait(ctx, deadline, lastRound)
 	delay := overloadDelay(retryAfter, limit)
 	return delay <= limit && sleep(ctx, delay)
 }
@@ -62,15 +71,16 @@ func isOverloadRefusal(p *api.Problem) bool {
 }
 
 // retryOverloaded repeats a round through the nodes while they refuse it as overloaded, until the deadline.
-// The caller keeps its slot meanwhile, so that further calls wait in the client, and add no load.
-func (c *Client) retryOverloaded(ctx context.Context, deadline time.Time, round func() error) error {
+func (c *Client) retryOverloaded(ctx context.Context, deadline time.Time, held *slot, round func() error) error {
 	for {
+		began := time.Now()
 		err := round()
 		e, ok := errors.AsType[*Error](err)
 		if !ok || !isOverloadRefusal(&e.Problem) || c.reportsOverload {
 			return err
 		}
-		if !waitAfterOverload(ctx, deadline, e.RetryAfter) {
+		e.roundTime = time.Since(began)
+		if !held.waitOutOverload(ctx, deadline, e) {
 			e.Err = context.Cause(ctx)
 			return err
 		}

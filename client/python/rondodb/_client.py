@@ -511,7 +511,9 @@ class AsyncClient:
         call = self._current_call()
         results = await self._send_batch_round(bucket, wanted, query, call)
         while refused := [i for i, result in enumerate(results) if is_overload_refusal(result)]:
-            if not await self._cluster.wait_after_overload(call.deadline):
+            # It queues like a new call.
+            call = Call(call.deadline, last_round=time.monotonic() - call.started)
+            if not await self._cluster.wait_after_overload(call):
                 break
             again = [wanted[i] for i in refused]
             try:
@@ -738,8 +740,8 @@ class AsyncClient:
             "DELETE", bucket_path(bucket), {"prefix": prefix}, streaming=True, omit_deadline=True
         )
         call = self._current_call()
-        with await self._cluster.pool().requests.acquire(call):
-            reply = await self._cluster.send_until_admitted(request, call.deadline)
+        with await self._cluster.pool().requests.acquire(call) as slot:
+            reply = await self._cluster.send_until_admitted(request, call.deadline, slot)
             call.note_progress(time.monotonic())  # the headers come with the first line
             progress: Document = {}
             try:
@@ -802,10 +804,10 @@ class AsyncClient:
         if not once:
             return (await self._cluster.send(request, call)).document
         # The slot comes first, so that the idempotency key does not age in the queue.
-        with await self._cluster.pool().requests.acquire(call):
+        with await self._cluster.pool().requests.acquire(call) as slot:
             sender = self._senders.take()
             try:
-                return await sender.send(request, call.deadline)
+                return await sender.send(request, call.deadline, slot)
             finally:
                 self._senders.give_back(sender)
 

@@ -32,6 +32,7 @@ class RondoError(Exception):
         self.temporary = self.status in _TEMPORARY_STATUSES
         self.retry_after = 0.0
         self._date: float | None = None  # the Date header, as Unix time
+        self._round_time = 0.0  # how long the round through the nodes took
 
     def __str__(self) -> str:
         return f"{self.detail} ({self.code or self.status})"

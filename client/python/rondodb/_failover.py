@@ -26,7 +26,7 @@ from ._errors import (
     is_overload_refusal,
     not_sent,
 )
-from ._limiter import DEFAULT_TIMEOUT, Call
+from ._limiter import DEFAULT_TIMEOUT, Call, Slot
 from ._nodes import Node, Rotation
 from ._pool import Pool
 from ._runtime import Connection, Runtime
@@ -121,7 +121,12 @@ class Cluster:
     ) -> bool:
         """Wait before the next try. Return False at once if that would be after the deadline."""
         if error and error.code == "overloaded":
-            return await self.wait_after_overload(deadline, error.retry_after)
+            retry = Call(deadline, last_round=error._round_time)
+            return await self.wait_after_overload(retry, error.retry_after)
+        return await self.wait_briefly(tries, error, deadline)
+
+    async def wait_briefly(self, tries: int, error: RondoError | None, deadline: float) -> bool:
+        """Back off without the longer wait after overload, which a lease cannot afford."""
         limit = min(0.025 * 2 ** min(tries, MAX_TRIES), 1.0)
         delay = max(random.uniform(limit / 2, limit), error.retry_after if error else 0)
         if time.monotonic() + delay >= deadline:
@@ -129,36 +134,50 @@ class Cluster:
         await self.runtime.sleep(delay)
         return True
 
-    async def wait_after_overload(self, deadline: float, retry_after: float = 0) -> bool:
+    async def wait_after_overload(self, call: Call, retry_after: float = 0) -> bool:
         """Wait with jitter, so that calls that were refused together do not return together.
 
         Return False at once if too little time would be left: an attempt that is cut short would
         turn a certain refusal into an unknown outcome.
         """
         shortest = max(retry_after, _MIN_OVERLOAD_DELAY)
-        longest = min(2 * shortest, deadline - Call(deadline).reserve() - time.monotonic())
+        longest = min(2 * shortest, call.deadline - call.reserve() - time.monotonic())
         if longest < shortest:
             return False
         await self.runtime.sleep(random.uniform(shortest, longest))
         return True
 
+    async def wait_out_overload(self, slot: Slot, refusal: RondoError, deadline: float) -> bool:
+        """Lend the slot to other calls during the wait, and report whether it is back in time.
+
+        The request queues like a new call, so that it starves none, but keeps its deadline.
+        """
+        slot.release(was_served=False)
+        retry = Call(deadline, last_round=refusal._round_time)
+        if not await self.wait_after_overload(retry, refusal.retry_after):
+            return False
+        queued = time.monotonic()
+        if await slot.reacquire(retry):
+            return True
+        refusal._round_time += time.monotonic() - queued  # so that an outer loop gives up too
+        return False
+
     async def send(self, request: Request, call: Call) -> Reply:
         """Wait for a slot, and send a request."""
-        with await self.pool().requests.acquire(call):
-            return await self.send_until_admitted(request, call.deadline)
+        with await self.pool().requests.acquire(call) as slot:
+            return await self.send_until_admitted(request, call.deadline, slot)
 
-    async def send_until_admitted(self, request: Request, deadline: float) -> Reply:
-        """Repeat a round through the nodes while they refuse it as overloaded, until the deadline.
-
-        The caller keeps its slot meanwhile, so that further calls wait in the client.
-        """
+    async def send_until_admitted(self, request: Request, deadline: float, slot: Slot) -> Reply:
+        """Repeat a round through the nodes while they refuse it as overloaded."""
         while True:
+            began = time.monotonic()
             try:
                 return await self.send_round(request, deadline)
             except RondoError as error:
                 if not is_overload_refusal(error):
                     raise
-                if not await self.wait_after_overload(deadline, error.retry_after):
+                error._round_time = time.monotonic() - began
+                if not await self.wait_out_overload(slot, error, deadline):
                     raise
 
     async def send_round(self, request: Request, deadline: float) -> Reply:

@@ -7,6 +7,7 @@ import uuid
 
 from ._errors import RondoError
 from ._failover import MAX_TRIES, USUAL_NODE_TIMEOUT, Cluster, as_uncertain
+from ._limiter import Slot
 from ._wire import Document, Request
 
 _MAX_CLOCK_CORRECTIONS = 3
@@ -29,8 +30,11 @@ class Sender:
         self._pid = 0
         self._last_tick = 0
 
-    async def send(self, request: Request, deadline: float) -> Document:
-        """Send a write until it gets a definite response, in at most MAX_TRIES rounds."""
+    async def send(self, request: Request, deadline: float, slot: Slot | None) -> Document:
+        """Send a write until it gets a definite response, in at most MAX_TRIES rounds.
+
+        Renewals and releases of locks pass no slot, and treat overload like any temporary error.
+        """
         cluster = self._pool.cluster
         corrections = 0
         tries = 0
@@ -55,11 +59,16 @@ class Sender:
                     raise error
                 if corrections == 1:
                     continue  # if that does not help, the key is under heavy contention
-            elif error.code == "overloaded":
+            elif slot and error.code == "overloaded":
                 tries -= 1  # only the deadline limits these rounds
             elif not error.temporary or error.code == "unreachable" or tries >= MAX_TRIES:
                 raise error
-            if not await cluster.back_off(tries, error, deadline):
+            if slot and error.code == "overloaded":
+                error._round_time = time.monotonic() - now
+                can_retry = await cluster.wait_out_overload(slot, error, deadline)
+            else:
+                can_retry = await cluster.wait_briefly(tries, error, deadline)
+            if not can_retry:
                 raise error
             if request.uncertain and request.is_too_old_to_resend:
                 raise error

@@ -20,6 +20,8 @@ class Call:
     deadline: float  # a value of time.monotonic
     has_default_limit: bool = False  # the application has set no timeout
     has_started: bool = False  # it has had a slot
+    started: float = 0  # when it got the first one
+    last_round: float = 0  # how long the nodes took to refuse it as overloaded
 
     def note_progress(self, at: float) -> None:
         """Restart the default time limit, which is there to end calls that get nowhere."""
@@ -33,7 +35,7 @@ class Call:
         """
         if self.has_default_limit:
             return 0
-        return min((self.deadline - time.monotonic()) / 4, _MAX_RESERVE)
+        return max(min((self.deadline - time.monotonic()) / 4, _MAX_RESERVE), self.last_round)
 
 
 class Limiter:
@@ -61,7 +63,9 @@ class Limiter:
         if time.monotonic() >= call.deadline:
             raise not_sent()
         slot = self.try_acquire() or await self._wait(call)
-        call.has_started = True
+        if not call.has_started:
+            call.has_started = True
+            call.started = time.monotonic()
         return slot
 
     def release(self, *, was_served: bool) -> None:
@@ -110,10 +114,25 @@ class Slot:
 
     def __init__(self, limiter: Limiter) -> None:
         self._limiter = limiter
+        self._is_held = True
 
-    def __enter__(self) -> None:
-        pass
+    def release(self, *, was_served: bool) -> None:
+        if self._is_held:
+            self._is_held = False
+            self._limiter.release(was_served=was_served)
+
+    async def reacquire(self, call: Call) -> bool:
+        """Report whether the slot is back in time."""
+        try:
+            await self._limiter.acquire(call)
+        except RondoError:
+            return False  # an earlier error has the outcome of the call
+        self._is_held = True
+        return True
+
+    def __enter__(self) -> "Slot":
+        return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         is_answer = isinstance(error, RondoError) and 0 < error.status < 500
-        self._limiter.release(was_served=error is None or is_answer)
+        self.release(was_served=error is None or is_answer)

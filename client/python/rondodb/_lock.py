@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from ._errors import InvalidArgumentError, LockHeldError, LockLostError, RondoError
 from ._failover import DEADLINE_MARGIN, as_uncertain
 from ._idempotency import SenderPool, is_key_rejected
-from ._limiter import Call
+from ._limiter import Call, Slot
 from ._runtime import Event
 from ._wire import Request, encode_ttl, key_request
 
@@ -170,8 +170,8 @@ class AsyncLock:
 
     async def _try_acquire(self) -> None:
         call = self._cluster.new_call()
-        with await self._pool.requests.acquire(call):
-            await self._write(self._create, call.deadline)
+        with await self._pool.requests.acquire(call) as slot:
+            await self._write(self._create, call.deadline, slot)
         self.token = int(self._revision)
         # The response may be the replay of a much earlier attempt, whose key has expired or soon
         # will. Only a renewal proves that the lock is still ours.
@@ -287,16 +287,18 @@ class AsyncLock:
                 with await self._pool.leases.acquire(Call(deadline)):
                     return await self._write(request, deadline)
             except RondoError as error:
-                if not error.temporary or not await self._cluster.back_off(tries, error, deadline):
+                if not error.temporary:
+                    raise
+                if not await self._cluster.wait_briefly(tries, error, deadline):
                     raise
                 if self._is_release_waiting:  # a renewal would go on for much of the lease
                     raise
 
-    async def _write(self, request: Request, deadline: float) -> None:
+    async def _write(self, request: Request, deadline: float, slot: Slot | None = None) -> None:
         deadline = min(deadline, time.monotonic() + self._attempt_timeout)
         self._latest = request
         self._latest_deadline = deadline
-        self._revision = (await self._sender.send(request, deadline))["context"]
+        self._revision = (await self._sender.send(request, deadline, slot))["context"]
         request.uncertain = False
         if request.method == "PUT":
             self._renew_at = self._sender.issued + self._ttl / 3

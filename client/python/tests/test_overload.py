@@ -1,6 +1,8 @@
 from unittest import mock
 
 import rondodb
+from rondodb._failover import Cluster
+from rondodb._limiter import Call
 
 from .fake import ScriptedTest, ok, problem
 
@@ -25,3 +27,17 @@ class OverloadTest(ScriptedTest):
         self.script(*[ok(results=[refusal])] * 3 * self.ROUNDS)
         [result] = self.db.batch("b", [rondodb.Delete("k")])
         self.assertIsInstance(result, rondodb.NotAppliedError)
+
+    def test_refusal_is_reported_if_another_call_keeps_the_slot(self) -> None:
+        for once in (False, True):
+            self.script(problem(503, "overloaded"))
+            db = rondodb.Client("a", max_in_flight=1)
+
+            async def take_slot(cluster: Cluster, call: Call, retry_after: float) -> bool:
+                self.assertIsNotNone(cluster.pool().requests.try_acquire())
+                self.fake.now = call.deadline
+                return True
+
+            with mock.patch.object(Cluster, "wait_after_overload", take_slot):
+                with self.assertRaisesRegex(rondodb.NotAppliedError, "overloaded"):
+                    db.put("b", "k", 1, once=once)

@@ -23,7 +23,10 @@ export async function runBatch<T>(
 ): Promise<BatchResult<T>[]> {
   const base = { method: "POST", target: `/v1/kv/${checkBucket(bucket)}?${queryOf(options)}` };
   const results = await sendBatchRound<T>(transport, call, base, operations);
-  while (results.some(isOverloadRefusal) && (await waitAfterOverload(call))) {
+  while (results.some(isOverloadRefusal)) {
+    // It queues like a new call.
+    call = { until: call.until, signal: call.signal, lastRoundMs: performance.now() - call.started! };
+    if (!(await waitAfterOverload(call))) break;
     const positions = results.flatMap((result, at) => (isOverloadRefusal(result) ? [at] : []));
     const retried = await sendBatchRound<T>(transport, call, base, positions.map((at) => operations[at]!)).catch(asResult);
     if (!Array.isArray(retried)) {

@@ -23,6 +23,8 @@ export interface Problem {
 export interface Circumstances {
   cause?: unknown;
   retryAfterMs?: number;
+  /** How long the round through the nodes took. */
+  roundMs?: number;
   /** The Date header, in milliseconds since 1970. */
   date?: number;
   /** Retrying is useless whatever the status, as with an invalid certificate. */

@@ -1,8 +1,8 @@
 import type { WireEntry } from "./entry.js";
 import { asResult, OutcomeUnknownError, RondoError } from "./errors.js";
-import type { Call } from "./limiter.js";
+import type { Call, WaitOutOverload } from "./limiter.js";
 import { isRevision, isTooOldToResend, markUncertain, type Request } from "./request.js";
-import { MAX_TRIES, waitToRetry } from "./retry.js";
+import { MAX_TRIES, waitBriefly } from "./retry.js";
 import { type Reply, type Transport, USUAL_NODE_TIMEOUT_MS } from "./transport.js";
 
 /** Limits how often one write is resent with a corrected clock. */
@@ -78,8 +78,11 @@ export class IdempotentWrite {
 
   constructor(private readonly transport: Transport, private readonly sender: Sender) {}
 
-  /** Sends the write until it gets a definite response. It fails at once if no node is reachable. */
-  async send<Body>(request: Request, call: Call): Promise<Reply<Body>> {
+  /**
+   * Sends the write until it gets a definite response. It fails at once if no node is reachable. Renewals and
+   * releases of locks omit `waitOut`, and treat overload like any temporary error.
+   */
+  async send<Body>(request: Request, call: Call, waitOut?: WaitOutOverload): Promise<Reply<Body>> {
     let corrections = 0;
     for (let tries = 1; ; tries++) {
       if (!this.uncertain) {
@@ -101,14 +104,19 @@ export class IdempotentWrite {
         if (!error.circumstances.followsUncertain && corrections < MAX_CLOCK_CORRECTIONS) {
           corrections++;
           // If a correction has not helped, the key is under heavy contention.
-          if (corrections > 1 && !(await waitToRetry(tries, error, call))) throw error;
+          if (corrections > 1 && !(await waitBriefly(tries, error, call))) throw error;
           continue;
         }
       }
       if (error instanceof OutcomeUnknownError) this.uncertain = true;
-      if (error.code === "overloaded") tries--; // only the deadline limits these rounds
-      if (!error.temporary || error.code === "unreachable" || tries >= MAX_TRIES) throw error;
-      if (!(await waitToRetry(tries, error, call))) throw error;
+      if (waitOut && error.code === "overloaded") {
+        tries--; // only the deadline limits these rounds
+        error.circumstances.roundMs = performance.now() - now;
+        if (!(await waitOut(error, call))) throw error;
+      } else {
+        if (!error.temporary || error.code === "unreachable" || tries >= MAX_TRIES) throw error;
+        if (!(await waitBriefly(tries, error, call))) throw error;
+      }
       if (this.uncertain && isTooOldToResend(keyed)) throw error;
     }
   }
@@ -117,10 +125,10 @@ export class IdempotentWrite {
 /** Sends a write with an idempotency key, so that it can be retried and is still applied at most once. */
 export function sendOnce<Body>(transport: Transport, request: Request, call: Call): Promise<Reply<Body>> {
   // The slot comes first, so that the idempotency key does not age in the queue.
-  return transport.requests.run(call, async () => {
+  return transport.requests.run(call, async (waitOut) => {
     const sender = transport.senders.acquire();
     try {
-      return await new IdempotentWrite(transport, sender).send<Body>(request, call);
+      return await new IdempotentWrite(transport, sender).send<Body>(request, call, waitOut);
     } finally {
       transport.senders.release(sender);
     }

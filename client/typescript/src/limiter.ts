@@ -3,7 +3,7 @@
 import { onAbort } from "./abort.js";
 import { aborted, notSent, RondoError, withCallerStack } from "./errors.js";
 import { isNodeFailure } from "./request.js";
-import { reserveBefore, startTimer } from "./retry.js";
+import { reserveOf, startTimer, waitAfterOverload } from "./retry.js";
 
 export const DEFAULT_TIMEOUT_MS = 15_000;
 
@@ -14,9 +14,14 @@ export interface Call {
   readonly signal?: AbortSignal;
   /** The application has set no timeout. */
   readonly hasDefaultLimit?: boolean;
-  /** It has had a slot. */
-  hasStarted?: boolean;
+  /** When it got its first slot. */
+  started?: number;
+  /** How long the nodes took to refuse it as overloaded. */
+  readonly lastRoundMs?: number;
 }
+
+/** Lends a request's slot to other calls during waitAfterOverload, and reports whether it is back in time. */
+export type WaitOutOverload = (refusal: RondoError, call: Call) => Promise<boolean>;
 
 /** Restarts the default time limit, which is there to end calls that get nowhere. */
 export function noteProgress(call: Call, at = performance.now()): void {
@@ -42,7 +47,7 @@ export class Limiter {
   }
 
   /** Waits for a slot while the call has enough time, and holds it while `send` runs. */
-  async run<T>(call: Call, send: () => Promise<T>): Promise<T> {
+  async run<T>(call: Call, send: (waitOut: WaitOutOverload) => Promise<T>): Promise<T> {
     if (call.signal?.aborted) throw aborted(call.signal);
     if (this.isFull) {
       const error = await this.#wait(call);
@@ -50,9 +55,27 @@ export class Limiter {
     } else {
       this.#free--;
     }
-    call.hasStarted = true;
+    call.started ??= performance.now();
+
+    let isHeld = true;
+    const waitOut: WaitOutOverload = async ({ circumstances }, { until, signal }) => {
+      isHeld = false;
+      this.#passOn();
+      // It queues like a new call, so that it starves none, but its deadline is not extended.
+      const retry = { until, signal, lastRoundMs: circumstances.roundMs };
+      if (!(await waitAfterOverload(retry, circumstances.retryAfterMs))) return false;
+      const queued = performance.now();
+      if (!this.isFull) {
+        this.#free--;
+      } else if (await this.#wait(retry)) {
+        circumstances.roundMs! += performance.now() - queued; // so that an update or a transaction gives up too
+        return false;
+      }
+      isHeld = true;
+      return true;
+    };
     try {
-      const result = await send();
+      const result = await send(waitOut);
       this.#lastServed = performance.now();
       return result;
     } catch (error) {
@@ -60,17 +83,17 @@ export class Limiter {
       if (!isNodeFailure(error)) this.#lastServed = performance.now();
       throw withCallerStack(error);
     } finally {
-      this.#passOn();
+      if (isHeld) this.#passOn();
     }
   }
 
   /** Returns undefined once the call has a slot. */
   #wait(call: Call): Promise<RondoError | undefined> {
-    const queue = call.hasStarted ? this.#started : this.#fresh;
-    const reserve = call.hasDefaultLimit ? 0 : reserveBefore(call.until);
+    const queue = call.started === undefined ? this.#fresh : this.#started;
+    const reserve = call.hasDefaultLimit ? 0 : reserveOf(call);
     const waitLeft = () => call.until - reserve - performance.now();
     const extend = () => {
-      if (!call.hasStarted) noteProgress(call, this.#lastServed);
+      if (call.started === undefined) noteProgress(call, this.#lastServed);
     };
     return new Promise((resolve) => {
       const leave = (error?: RondoError) => {

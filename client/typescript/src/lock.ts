@@ -4,10 +4,10 @@ import { onAbort } from "./abort.js";
 import type { WireEntry } from "./entry.js";
 import { aborted, asResult, invalidArgument, LockHeldError, LockLostError, RondoError } from "./errors.js";
 import { IdempotentWrite, isIdempotencyKeyRejected, type Sender } from "./idempotency.js";
-import type { Call } from "./limiter.js";
+import type { Call, WaitOutOverload } from "./limiter.js";
 import { queryOf } from "./options.js";
 import { markUncertain, type Request } from "./request.js";
-import { MAX_BACKOFF_MS, sleep, waitToRetry } from "./retry.js";
+import { MAX_BACKOFF_MS, sleep, waitBriefly, waitToRetry } from "./retry.js";
 import { DEADLINE_MARGIN_MS, type Reply, type Transport } from "./transport.js";
 import type { EncodedValue } from "./values.js";
 
@@ -199,10 +199,10 @@ export class Lock {
   #create(signal: AbortSignal | undefined): Promise<void> {
     const call = this.#transport.newCall(signal);
     return new Promise((resolve, reject) => {
-      const send = () => {
+      const send = (waitOut: WaitOutOverload) => {
         if (signal?.aborted) throw aborted(signal); // just after the call got its slot
         const stopListening = onAbort(signal, () => reject(markUncertain(aborted(signal!))));
-        return this.#send(this.#creation, { until: call.until }).finally(stopListening);
+        return this.#send(this.#creation, { until: call.until }, waitOut).finally(stopListening);
       };
       this.#creating = this.#transport.requests.run(call, send).then(resolve, reject);
     });
@@ -297,16 +297,16 @@ export class Lock {
   async #sendUntilAnswered(write: LockWrite, call: Call): Promise<RondoError | undefined> {
     for (let tries = 1; ; tries++) {
       const error = await this.#transport.leases.run(call, () => this.#send(write, call)).catch(asResult);
-      if (!error?.temporary || !(await waitToRetry(tries, error, call))) return error;
+      if (!error?.temporary || !(await waitBriefly(tries, error, call))) return error;
     }
   }
 
   /** Makes one attempt at a write. */
-  async #send(write: LockWrite, call: Call): Promise<undefined> {
+  async #send(write: LockWrite, call: Call, waitOut?: WaitOutOverload): Promise<undefined> {
     const until = Math.min(performance.now() + this.#attemptTimeout, call.until);
     this.#latest = write;
     write.until = until;
-    const { body } = await write.state.send<WireEntry>(write.request, { until, signal: call.signal });
+    const { body } = await write.state.send<WireEntry>(write.request, { until, signal: call.signal }, waitOut);
     write.state.uncertain = false;
     this.#revision = body.context;
     this.#lastWrite = write.state.issued;

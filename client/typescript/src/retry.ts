@@ -20,7 +20,12 @@ export async function waitToRetry(
   error: RondoError | undefined,
   { signal, until = Infinity }: Partial<Call>,
 ): Promise<boolean> {
-  if (error?.code === "overloaded") return waitAfterOverload({ signal, until }, error.circumstances.retryAfterMs);
+  if (error?.code !== "overloaded") return waitBriefly(failures, error, { signal, until });
+  return waitAfterOverload({ signal, until, lastRoundMs: error.circumstances.roundMs }, error.circumstances.retryAfterMs);
+}
+
+/** Is waitToRetry without the longer wait after overload, which a lease cannot afford. */
+export async function waitBriefly(failures: number, error: RondoError | undefined, { signal, until }: Call): Promise<boolean> {
   const limit = Math.min(INITIAL_BACKOFF_MS * 2 ** failures, MAX_BACKOFF_MS);
   const delay = Math.max((limit * (1 + Math.random())) / 2, error?.circumstances.retryAfterMs ?? 0);
   return performance.now() + delay < until && (await sleep(delay, signal));
@@ -30,18 +35,18 @@ export async function waitToRetry(
  * Is waitToRetry after "overloaded". Calls that were refused together must not return together. It leaves
  * time for the next attempt, because one that is cut short would turn a certain refusal into an unknown outcome.
  */
-export async function waitAfterOverload({ signal, until }: Call, retryAfterMs = 0): Promise<boolean> {
+export async function waitAfterOverload(call: Call, retryAfterMs = 0): Promise<boolean> {
   const shortest = Math.max(retryAfterMs, MIN_OVERLOAD_DELAY_MS);
-  const longest = Math.min(2 * shortest, until - reserveBefore(until) - performance.now());
-  return longest >= shortest && (await sleep(shortest + Math.random() * (longest - shortest), signal));
+  const longest = Math.min(2 * shortest, call.until - reserveOf(call) - performance.now());
+  return longest >= shortest && (await sleep(shortest + Math.random() * (longest - shortest), call.signal));
 }
 
 /**
  * Returns how much of the time that is left is kept for the request, not spent waiting. Otherwise, under
  * overload, each slot would go to a call that is about to give up.
  */
-export function reserveBefore(until: number): number {
-  return Math.min((until - performance.now()) / 4, MAX_RESERVE_MS);
+export function reserveOf({ until, lastRoundMs = 0 }: Call): number {
+  return Math.max(Math.min((until - performance.now()) / 4, MAX_RESERVE_MS), lastRoundMs);
 }
 
 /** Returns false if the signal is aborted first. */

@@ -4,12 +4,11 @@ import { aborted, asResult, invalidArgument, RondoError } from "./errors.js";
 import { type Attempt, Failover } from "./failover.js";
 import { fetchTrusting } from "./https.js";
 import { Senders } from "./idempotency.js";
-import { type Call, DEFAULT_TIMEOUT_MS, Limiter } from "./limiter.js";
+import { type Call, DEFAULT_TIMEOUT_MS, Limiter, type WaitOutOverload } from "./limiter.js";
 import type { Streak } from "./lock.js";
 import { Node, Rotation } from "./nodes.js";
 import { checkOptions, type Config, SUPPORTED } from "./options.js";
 import { IS_NODE, isDeadlineRefusal, isOverloadRefusal, networkError, parseProblem, type Request, responseError } from "./request.js";
-import { waitAfterOverload } from "./retry.js";
 import { VERSION } from "./version.js";
 
 /** The default of a node that is not configured otherwise. */
@@ -91,19 +90,18 @@ export class Transport {
 
   /** Waits for a slot, and sends a request. */
   send<Body>(request: Request, call: Call): Promise<Reply<Body>> {
-    return this.requests.run(call, () => this.sendUntilAdmitted<Body>(request, call));
+    return this.requests.run(call, (waitOut) => this.sendUntilAdmitted<Body>(request, call, waitOut));
   }
 
-  /**
-   * Repeats a round through the nodes while they refuse it as overloaded, until the deadline. The caller
-   * keeps its slot meanwhile, so that further calls wait in the client, and add no load.
-   */
-  async sendUntilAdmitted<Body>(request: Request, call: Call): Promise<Reply<Body>> {
+  /** Repeats a round through the nodes while they refuse it as overloaded, until the deadline. */
+  async sendUntilAdmitted<Body>(request: Request, call: Call, waitOut: WaitOutOverload): Promise<Reply<Body>> {
     for (;;) {
+      const began = performance.now();
       const result = await this.sendRound<Body>(request, call).catch(asResult);
       if (!(result instanceof RondoError)) return result;
       if (!isOverloadRefusal(result)) throw result;
-      if (!(await waitAfterOverload(call, result.circumstances.retryAfterMs))) {
+      result.circumstances.roundMs = performance.now() - began;
+      if (!(await waitOut(result, call))) {
         throw call.signal?.aborted ? aborted(call.signal) : result;
       }
     }

@@ -340,6 +340,28 @@ virtual("overload is retried with jitter, while there is time for an answer", as
   }
 });
 
+virtual("a refused call lends its slot to others", async () => {
+  for (const options of [{}, { once: true }]) {
+    const { db, requests } = scripted([overloaded, ok], ["a"], { maxInFlight: 1 });
+    await Promise.all([db.put("b", "refused", 1, options), db.put("b", "k", 1)]);
+    assert.equal(requests[1].at, requests[0].at);
+  }
+});
+
+virtual("slow refusals leave time for the last round", async () => {
+  const { db, requests } = scripted([() => sleep(4500).then(overloaded)], ["a"]);
+  await assert.rejects(db.put("b", "k", 1), { code: "overloaded", outcome: "not_applied" });
+  assert.equal(requests.length, 2);
+});
+
+virtual("a lock survives a refused renewal", async () => {
+  const { db } = scripted([ok, overloaded, ok], ["a"]);
+  const lock = await db.lock("b", "k", { ttlMs: 3000 });
+  await sleep(3500);
+  assert.equal(lock.signal.aborted, false);
+  await lock.unlock();
+});
+
 virtual("a signal ends the wait after overload", async () => {
   const { db, requests } = scripted([overloaded], ["a"]);
   const controller = new AbortController();
