@@ -112,7 +112,7 @@ func (e Engine) readPage(ctx context.Context, bucket string, query url.Values, c
 	return page, nil
 }
 
-// listPage requests a page within the limit of PageReads.
+// listPage requests a page within the limit of PageReads. Its callers retry after overload.
 func (e Engine) listPage(ctx context.Context, bucket string, query url.Values) (*api.Page[api.Object], error) {
 	if e.PageReads != nil {
 		if err := e.PageReads.Acquire(ctx, 1); err != nil {
@@ -120,7 +120,7 @@ func (e Engine) listPage(ctx context.Context, bucket string, query url.Values) (
 		}
 		defer e.PageReads.Release(1)
 	}
-	return admin.ListPage[api.Object](ctx, e.Client, bucket, query)
+	return admin.ListPage[api.Object](ctx, e.Client.WithoutOverloadRetries(), bucket, query)
 }
 
 // describeMissingPartitions names the partitions that a salvage has reported as missing.

@@ -20,7 +20,7 @@ type targetReader struct {
 
 func newTargetReader() *targetReader { return &targetReader{turn: make(chan struct{}, 1)} }
 
-// getAll is like client.Client.GetAll.
+// getAll is like client.Client.GetAll, but its caller retries after overload.
 func (r *targetReader) getAll(ctx context.Context, c *client.Client, bucket string, keys []string) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
 		r.turn <- struct{}{}
@@ -34,7 +34,7 @@ func (r *targetReader) getAll(ctx context.Context, c *client.Client, bucket stri
 		var unreachable error // once it is set, further requests would only time out too
 		for len(keys) > 0 && unreachable == nil {
 			count := min(len(keys), r.window.Next(api.MaxBatchBytes, api.MaxBatch))
-			for object, err := range c.GetAll(ctx, bucket, keys[:count]) {
+			for object, err := range c.WithoutOverloadRetries().GetAll(ctx, bucket, keys[:count]) {
 				switch {
 				case err == nil:
 					size = dataSize(object.Values)
