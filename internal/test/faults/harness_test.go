@@ -182,7 +182,11 @@ func adminClient(p *proc.Process, timeout time.Duration) (*client.Client, error)
 		return nil, err
 	}
 	config.Timeout = timeout
-	return client.New(config)
+	c, err := client.New(config)
+	if err != nil {
+		return nil, err
+	}
+	return c.WithoutOverloadRetries(), nil
 }
 
 // writeAll writes one key through a node to all of its replicas.
@@ -222,7 +226,7 @@ func (c *cluster) ring() string {
 	for _, p := range c.nodes {
 		one, err := client.New(client.Config{Nodes: []string{p.URL()}, Timeout: 5 * time.Second})
 		c.must(err)
-		r, err := admin.Ring(c.t.Context(), one)
+		r, err := admin.Ring(c.t.Context(), one.WithoutOverloadRetries())
 		one.Close()
 		c.must(err)
 		got := fmt.Sprint(r.Ring, " ", r.Hash)

@@ -419,6 +419,7 @@ func (s *soak) visitAs(ctx context.Context, name string, p *proc.Process) error 
 		return err
 	}
 	defer root.Close()
+	root = root.WithoutOverloadRetries()
 	user, err := admin.AddUser(ctx, root, name, api.UserChange{Grants: []string{"write " + guestBucket}})
 	if err != nil {
 		return fmt.Errorf("add: %w", err)
@@ -430,6 +431,7 @@ func (s *soak) visitAs(ctx context.Context, name string, p *proc.Process) error 
 		return err
 	}
 	defer guest.Close()
+	guest = guest.WithoutOverloadRetries()
 	if !slices.Contains(user.Unreachable, other.Name) {
 		if _, err := guest.Put(ctx, guestBucket, "latest", []byte(name)); err != nil {
 			return fmt.Errorf("write through %s: %w", other.Name, err)

@@ -213,7 +213,7 @@ func (s *soak) connect(user *api.User, nodes ...*proc.Process) *client.Client {
 	c, err := client.New(s.clientConfig(user, nodes...))
 	s.must(err)
 	s.t.Cleanup(c.Close)
-	return c
+	return c.WithoutOverloadRetries()
 }
 
 // adminAPI returns the administration API of a node.

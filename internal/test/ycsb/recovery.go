@@ -123,7 +123,7 @@ func measureRecovery(ctx context.Context, opts options, s setting) (_ results, e
 	}
 	defer coordinators.Close()
 
-	b := &recoveryBenchmark{opts: opts, cluster: c, db: rondoBinding{client: coordinators}, highestRates: map[int]float64{}, lastNumber: clusterSize}
+	b := &recoveryBenchmark{opts: opts, cluster: c, db: rondoBinding{client: coordinators.WithoutOverloadRetries()}, highestRates: map[int]float64{}, lastNumber: clusterSize}
 	runs, err := b.run(ctx)
 	s.Records = opts.largeRecords
 	s.Rounds = 1

@@ -81,6 +81,8 @@ func (c *rondoCluster) createClients(system string, threads int) (err error) {
 	if err != nil {
 		return err
 	}
+	c.db.client = c.db.client.WithoutOverloadRetries()
+	c.plainHTTP.client = c.plainHTTP.client.WithoutOverloadRetries()
 	c.bulk, err = client.New(client.Config{Nodes: urls, Timeout: stallLimit})
 	return err
 }

@@ -273,7 +273,7 @@ func newSpreadBinding(nodes []node, threadsPerNode int) (spreadBinding, error) {
 		if err != nil {
 			return nil, err
 		}
-		b = append(b, rondoBinding{client: rondo})
+		b = append(b, rondoBinding{client: rondo.WithoutOverloadRetries()})
 	}
 	return b, nil
 }
