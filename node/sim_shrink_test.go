@@ -125,8 +125,8 @@ func TestWrongClocksShrinkNothing(t *testing.T) {
 	race.SkipSlow(t)
 	for name, script := range map[string][]string{
 		"one of two survivors":          {"cluster 3", "crash n3", "clock n1 +2h"},
-		"a majority":                    {"cluster 3", "clock n1 +2h", "clock n2 +2h"},
-		"a node that is then cut off":   {"cluster 3", "clock n1 +2h", "clock n2 +2h", "wait 5s", "split n1 / n2 n3"},
+		"a majority":                    {"cluster 5", "crash n5", "clock n1 +2h", "clock n2 +2h", "clock n3 +2h"},
+		"a node that is then cut off":   {"cluster 5", "crash n5", "clock n1 +2h", "clock n2 +2h", "clock n3 +2h", "wait 5500ms", "isolate n1"},
 		"a minority that starts itself": {"cluster 5", "drain all", "clock n1 +2h", "clock n2 +2h", "start n1 n2"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,6 +134,7 @@ func TestWrongClocksShrinkNothing(t *testing.T) {
 				a.do(script[1:]...)
 				a.do("wait 15s")
 				assert.Zero(t, a.s.seen()["expired values shrunk"])
+				assert.Zero(t, a.s.seen()["objects collected"], "the values must still exist")
 			})
 		})
 	}
