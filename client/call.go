@@ -10,7 +10,7 @@ type call struct {
 	deadline        time.Time
 	hasDefaultLimit bool          // neither Config.Timeout nor the context has set the deadline
 	hasStarted      bool          // it has had a slot of a limiter
-	started         time.Time     // when it got the first one
+	started         time.Time     // when it got the first one, or got it back after overload
 	lastRound       time.Duration // how long the nodes took to refuse it as overloaded; 0 if they have not
 }
 

@@ -178,7 +178,7 @@ func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, h
 			if !e.followsUncertain && corrections < maxClockCorrections {
 				corrections++
 				// If a correction has not helped, the key is under heavy contention.
-				if corrections > 1 && !waitToRetry(ctx, deadline, try, e) {
+				if corrections > 1 && !waitBriefly(ctx, deadline, try, e) {
 					return err
 				}
 				continue

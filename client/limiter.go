@@ -160,6 +160,9 @@ func (l *limiter) passOnLocked() {
 type slot struct {
 	limiter    *limiter
 	isReleased bool
+
+	// caller is set if the request outlives its caller's context. The wait after overload does not.
+	caller context.Context
 }
 
 // release is limiter.release, unless the slot is already released.
@@ -174,6 +177,9 @@ func (s *slot) release(err error) {
 // time. The request queues like a new call, so that it starves none, but its deadline is not extended.
 func (s *slot) waitOutOverload(ctx context.Context, deadline time.Time, refusal *Error) bool {
 	s.release(refusal)
+	if s.caller != nil {
+		ctx = s.caller
+	}
 	if !waitAfterOverload(ctx, deadline, refusal.RetryAfter, refusal.roundTime) {
 		return false
 	}

@@ -234,7 +234,7 @@ func (l *Lock) create(ctx context.Context) error {
 
 	result := make(chan error, 1)
 	go func() {
-		held := &slot{limiter: &l.client.limiters.requests}
+		held := &slot{limiter: &l.client.limiters.requests, caller: ctx}
 		err := l.send(context.WithoutCancel(ctx), deadline, held, &l.creation)
 		held.release(err)
 		result <- err

@@ -267,3 +267,35 @@ func TestGetAllWaitsOutOverloadOnce(t *testing.T) {
 		assert.Less(t, time.Since(began), defaultTimeout)
 	})
 }
+
+func TestBatchUsesItsTimeAfterWholeRequestsWereRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			switch elapsed := time.Since(began); {
+			case elapsed < 7*time.Second:
+				overloaded(w, r)
+			case elapsed < 10*time.Second:
+				respond(200, `{"results":[`+problemOverloaded+`]}`)(w, r)
+			default:
+				respond(200, `{"results":[{"status":200}]}`)(w, r)
+			}
+		})
+		results, err := c.Batch(t.Context(), "b", []api.Operation{{Key: "k", Delete: true}})
+		require.NoError(t, err)
+		assert.Equal(t, http.StatusOK, results[0].Status)
+	})
+}
+
+func TestCanceledLockStopsWaitingOutOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int64
+		c := cluster(t, counted(&requests, overloaded))
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second/2, cancel)
+		_, err := c.With(Options{TTL: time.Minute}).Lock(ctx, "b", "k", nil)
+		require.Error(t, err)
+		time.Sleep(defaultTimeout)
+		assert.EqualValues(t, 1, requests.Load())
+	})
+}

@@ -84,6 +84,9 @@ func (c *Client) retryOverloaded(ctx context.Context, deadline time.Time, held *
 			e.Err = context.Cause(ctx)
 			return err
 		}
+		if c.call != nil {
+			c.call.started = time.Now() // the wait is not part of the next round
+		}
 	}
 }
 

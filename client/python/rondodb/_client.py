@@ -741,7 +741,7 @@ class AsyncClient:
         )
         call = self._current_call()
         with await self._cluster.pool().requests.acquire(call) as slot:
-            reply = await self._cluster.send_until_admitted(request, call.deadline, slot)
+            reply = await self._cluster.send_until_admitted(request, call, slot)
             call.note_progress(time.monotonic())  # the headers come with the first line
             progress: Document = {}
             try:

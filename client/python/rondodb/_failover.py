@@ -165,20 +165,21 @@ class Cluster:
     async def send(self, request: Request, call: Call) -> Reply:
         """Wait for a slot, and send a request."""
         with await self.pool().requests.acquire(call) as slot:
-            return await self.send_until_admitted(request, call.deadline, slot)
+            return await self.send_until_admitted(request, call, slot)
 
-    async def send_until_admitted(self, request: Request, deadline: float, slot: Slot) -> Reply:
+    async def send_until_admitted(self, request: Request, call: Call, slot: Slot) -> Reply:
         """Repeat a round through the nodes while they refuse it as overloaded."""
         while True:
             began = time.monotonic()
             try:
-                return await self.send_round(request, deadline)
+                return await self.send_round(request, call.deadline)
             except RondoError as error:
                 if not is_overload_refusal(error):
                     raise
                 error._round_time = time.monotonic() - began
-                if not await self.wait_out_overload(slot, error, deadline):
+                if not await self.wait_out_overload(slot, error, call.deadline):
                     raise
+            call.started = time.monotonic()  # the wait is not part of the next round
 
     async def send_round(self, request: Request, deadline: float) -> Reply:
         """Make one round through the nodes. The caller has a slot, or needs none."""

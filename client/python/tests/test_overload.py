@@ -28,6 +28,16 @@ class OverloadTest(ScriptedTest):
         [result] = self.db.batch("b", [rondodb.Delete("k")])
         self.assertIsInstance(result, rondodb.NotAppliedError)
 
+    def test_batch_uses_its_time_after_whole_requests_were_refused(self) -> None:
+        refusal = {"status": 503, "code": "overloaded", "outcome": "not_applied"}
+        self.script(
+            *[problem(503, "overloaded")] * 3 * 6,
+            *[ok(results=[refusal])] * 3,
+            ok(results=[{"status": 404, "code": "key_not_found"}]),
+        )
+        [result] = self.db.batch("b", [rondodb.Get("k")])
+        self.assertNotIsInstance(result, rondodb.RondoError)
+
     def test_refusal_is_reported_if_another_call_keeps_the_slot(self) -> None:
         for once in (False, True):
             self.script(problem(503, "overloaded"))

@@ -14,7 +14,7 @@ export interface Call {
   readonly signal?: AbortSignal;
   /** The application has set no timeout. */
   readonly hasDefaultLimit?: boolean;
-  /** When it got its first slot. */
+  /** When it got its first slot, or got it back after overload. */
   started?: number;
   /** How long the nodes took to refuse it as overloaded. */
   readonly lastRoundMs?: number;
@@ -72,6 +72,7 @@ export class Limiter {
         return false;
       }
       isHeld = true;
+      call.started = performance.now(); // the wait is not part of the next round
       return true;
     };
     try {

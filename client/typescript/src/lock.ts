@@ -202,7 +202,8 @@ export class Lock {
       const send = (waitOut: WaitOutOverload) => {
         if (signal?.aborted) throw aborted(signal); // just after the call got its slot
         const stopListening = onAbort(signal, () => reject(markUncertain(aborted(signal!))));
-        return this.#send(this.#creation, { until: call.until }, waitOut).finally(stopListening);
+        const waitUnlessAborted: WaitOutOverload = (refusal, { until }) => waitOut(refusal, { until, signal });
+        return this.#send(this.#creation, { until: call.until }, waitUnlessAborted).finally(stopListening);
       };
       this.#creating = this.#transport.requests.run(call, send).then(resolve, reject);
     });

@@ -24,7 +24,7 @@ export async function waitToRetry(
   return waitAfterOverload({ signal, until, lastRoundMs: error.circumstances.roundMs }, error.circumstances.retryAfterMs);
 }
 
-/** Is waitToRetry without the longer wait after overload, which a lease cannot afford. */
+/** Like waitToRetry, but without the longer wait after overload, which a lease cannot afford. */
 export async function waitBriefly(failures: number, error: RondoError | undefined, { signal, until }: Call): Promise<boolean> {
   const limit = Math.min(INITIAL_BACKOFF_MS * 2 ** failures, MAX_BACKOFF_MS);
   const delay = Math.max((limit * (1 + Math.random())) / 2, error?.circumstances.retryAfterMs ?? 0);
@@ -32,7 +32,7 @@ export async function waitBriefly(failures: number, error: RondoError | undefine
 }
 
 /**
- * Is waitToRetry after "overloaded". Calls that were refused together must not return together. It leaves
+ * Sleeps after "overloaded". Calls that were refused together must not return together. It leaves
  * time for the next attempt, because one that is cut short would turn a certain refusal into an unknown outcome.
  */
 export async function waitAfterOverload(call: Call, retryAfterMs = 0): Promise<boolean> {

@@ -378,6 +378,23 @@ virtual("a batch keeps its refusals at the time limit", async () => {
   assert.equal(performance.now(), 14_000);
 });
 
+virtual("a batch uses its time after whole requests were refused", async () => {
+  Math.random.mock.mockImplementation(() => 0.25);
+  const replies = [...Array(6).fill(overloaded), json({ results: [refusal] }), json({ results: [{ status: 404, code: "key_not_found" }] })];
+  const { db, requests } = scripted(replies, ["a"]);
+  await db.batch("b", [{ get: "k" }]);
+  assert.equal(requests.length, replies.length);
+});
+
+virtual("a signal ends a lock's wait after overload", async () => {
+  const { db, requests } = scripted([overloaded], ["a"]);
+  const controller = new AbortController();
+  setTimeout(() => controller.abort(), 500);
+  await assert.rejects(db.lock("b", "k", { ttlMs: 60_000, signal: controller.signal }), { code: "aborted" });
+  await sleep(15_000);
+  assert.equal(requests.length, 1);
+});
+
 virtual("a lock is lost at once after a blocked event loop", async () => {
   const { db, requests } = scripted([ok]);
   const lock = await db.lock("b", "k");
