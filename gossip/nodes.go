@@ -348,7 +348,7 @@ func (m *Membership) CheckProtocol(version int) error {
 	for _, id := range v.ids {
 		n := v.nodes[id]
 		if (n.Member || n.Joining) && int(n.meta.Protocol) < version {
-			return fmt.Errorf("%s has not announced protocol version %d: start it with this release, or remove it", n.Name, version)
+			return fmt.Errorf("%s has not announced protocol version %d: upgrade and start it, or remove it", n.Name, version)
 		}
 	}
 	return nil

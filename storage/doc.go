@@ -32,7 +32,7 @@
 //	Store         store.go, open.go, identity.go, unreadable.go, stats.go: wiring and lifecycle;
 //	              purge.go: deleting dropped buckets
 //	HintStore     hints.go, hint_stats.go: hints for other nodes
-//	TombstoneGC   tombstones.go, timestamps.go: garbage collection, expiry and eviction
+//	TombstoneGC   tombstones.go, timestamps.go, shrink.go: garbage collection, expiry and eviction
 //	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths
 //	FieldIndexes  field_index.go: secondary indexes
 //	MerkleTrees   tree.go, leaves.go, rebuild.go, regroup.go, scrub.go: anti-entropy and scrubbing

@@ -109,8 +109,8 @@ type targetState struct {
 	// health changes.
 	scannedVersion uint64
 
-	// waitingSince is since when the target has been alive and has had hints, of which none was
-	// delivered. It is zero otherwise. The age of the hints would include the target's outage.
+	// waitingSince is when the hints of a live target stopped making progress, and zero if it is down or
+	// has none. The age of the hints would include the target's outage.
 	waitingSince time.Time
 
 	delivered uint64       // hints delivered since the node started

@@ -14,6 +14,7 @@
 //	manifest.go   parsing and observing manifest records
 //	read.go       I/O errors during reads, and quarantine of unreadable files
 //	stall.go      detecting a disk that does not respond
+//	probe.go      test writes, which find a failing disk before a client does
 //	writeback.go  spreading the writeback of large files over time
 //	restore.go    journals and manifests that another program has deleted
 //	files.go      the directory of a database; deleter.go deletes its large files gradually
