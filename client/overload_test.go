@@ -299,3 +299,26 @@ func TestCanceledLockStopsWaitingOutOverload(t *testing.T) {
 		assert.EqualValues(t, 1, requests.Load())
 	})
 }
+
+// In an lww bucket, a value that was computed before the wait would overwrite the writes made during it.
+func TestUpdateReadsAgainAfterOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const refusals = 2 * maxTries
+		write := atFirst(refusals, overloaded, success)
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				respond(200, `{"context":"vclock"}`)(w, r)
+				return
+			}
+			write(w, r)
+		})
+		c.timeout = time.Minute
+		merges := 0
+		_, err := c.Update(t.Context(), "b", "k", func([]api.Value) ([]byte, error) {
+			merges++
+			return nil, nil
+		})
+		require.NoError(t, err)
+		assert.Equal(t, refusals+1, merges)
+	})
+}

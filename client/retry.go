@@ -76,10 +76,13 @@ func (c *Client) retryOverloaded(ctx context.Context, deadline time.Time, held *
 		began := time.Now()
 		err := round()
 		e, ok := errors.AsType[*Error](err)
-		if !ok || !isOverloadRefusal(&e.Problem) || c.reportsOverload {
+		if !ok || !isOverloadRefusal(&e.Problem) {
 			return err
 		}
 		e.roundTime = time.Since(began)
+		if c.reportsOverload {
+			return err
+		}
 		if !held.waitOutOverload(ctx, deadline, e) {
 			e.Err = context.Cause(ctx)
 			return err

@@ -34,7 +34,8 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 			if err != nil {
 				return nil, err
 			}
-			object, err = c.replace(ctx, bucket, key, object, value)
+			// After a wait, the value could overwrite newer writes, so this loop reads the key again.
+			object, err = c.WithoutOverloadRetries().replace(ctx, bucket, key, object, value)
 		}
 
 		var e *Error
@@ -43,7 +44,8 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 		}
 		e.Outcome = api.NotApplied // a failed read has none, but to the caller, this is a write
 		isRetryable := IsTemporary(err) || e.Code == api.CodeTooManySiblings
-		if !IsPreconditionFailed(err) { // after a conflict, another client has made progress
+		// After a conflict, another client has made progress. Overload is waited out until the time limit.
+		if !IsPreconditionFailed(err) && e.Code != api.CodeOverloaded {
 			failures++
 			if !isRetryable || failures == maxTries {
 				return object, err

@@ -346,6 +346,7 @@ class AsyncClient:
 
             kept_type = current.versions[0].content_type if current else None
             request = key_request("PUT", bucket, key, **query, **(lifetime or _expiry_of(current)))
+            request.is_update = True
             context = current.context
             was_null = any(version.data.strip() == b"null" for version in current.versions)
             value = await self._runtime.resolve(merge(current))
@@ -359,7 +360,8 @@ class AsyncClient:
                 await db._back_off_or_raise(conflicts, conflict)
                 conflicts += 1
             except NotAppliedError as refusal:
-                tries += 1
+                if not is_overload_refusal(refusal):  # only the time limit ends those tries
+                    tries += 1
                 await db._retry_or_raise(tries, refusal)
 
     async def list(
@@ -509,6 +511,7 @@ class AsyncClient:
         if not wanted:
             return []
         call = self._current_call()
+        call.started = time.monotonic()  # the earlier batches of get_all are not part of this round
         results = await self._send_batch_round(bucket, wanted, query, call)
         while refused := [i for i, result in enumerate(results) if is_overload_refusal(result)]:
             # It queues like a new call.

@@ -177,6 +177,8 @@ class Cluster:
                 if not is_overload_refusal(error):
                     raise
                 error._round_time = time.monotonic() - began
+                if request.is_update:
+                    raise
                 if not await self.wait_out_overload(slot, error, call.deadline):
                     raise
             call.started = time.monotonic()  # the wait is not part of the next round

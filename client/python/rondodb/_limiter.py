@@ -20,7 +20,7 @@ class Call:
     deadline: float  # a value of time.monotonic
     has_default_limit: bool = False  # the application has set no timeout
     has_started: bool = False  # it has had a slot
-    started: float = 0  # when it got the first one, or got it back after overload
+    started: float = 0  # when its last round began, after any wait
     last_round: float = 0  # how long the nodes took to refuse it as overloaded
 
     def note_progress(self, at: float) -> None:

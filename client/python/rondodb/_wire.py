@@ -39,6 +39,8 @@ class Request:
     streaming: bool = False
     long_poll: float = 0  # seconds for which the node may hold back its response
     omit_deadline: bool = False
+    # Its body could overwrite newer writes after a wait, so after overload the caller starts again.
+    is_update: bool = False
     # The positions of the operations that require a revision. A write of one key has position 0.
     requires_revision: tuple[int, ...] = ()
     # Set once an attempt may have been applied, or may still be.

@@ -38,6 +38,27 @@ class OverloadTest(ScriptedTest):
         [result] = self.db.batch("b", [rondodb.Get("k")])
         self.assertNotIsInstance(result, rondodb.RondoError)
 
+    def test_get_all_retries_a_refusal_late_in_the_call(self) -> None:
+        missing = {"status": 404, "code": "key_not_found"}
+        refusal = {"status": 503, "code": "overloaded", "outcome": "not_applied"}
+        self.script(*[ok(results=[missing] * 1000)] * 2, *[ok(results=[refusal])] * 3)
+        self.script(ok(results=[missing]))
+        note_progress = Call.note_progress
+
+        def take_ten_seconds(call: Call, at: float) -> None:
+            self.fake.now += 10
+            note_progress(call, self.fake.now)
+
+        with mock.patch.object(Call, "note_progress", take_ten_seconds):
+            self.assertEqual(len(self.db.get_all("b", map(str, range(2001)))), 2001)
+
+    def test_update_reads_again_after_overload(self) -> None:
+        read = ok(context="vclock", values=[])
+        self.script(read, *[problem(503, "overloaded")] * 3, read, ok())
+        merge = mock.Mock(return_value=1)
+        self.db.update("b", "k", merge)
+        self.assertEqual(merge.call_count, 2)
+
     def test_refusal_is_reported_if_another_call_keeps_the_slot(self) -> None:
         for once in (False, True):
             self.script(problem(503, "overloaded"))

@@ -22,6 +22,7 @@ export async function runBatch<T>(
   options: BatchOptions,
 ): Promise<BatchResult<T>[]> {
   const base = { method: "POST", target: `/v1/kv/${checkBucket(bucket)}?${queryOf(options)}` };
+  call.started &&= performance.now(); // the earlier batches of getAll are not part of this round
   const results = await sendBatchRound<T>(transport, call, base, operations);
   while (results.some(isOverloadRefusal)) {
     // It queues like a new call.

@@ -138,7 +138,7 @@ export class Client {
   ): Promise<WriteResult<T>> {
     checkOptions(options, SUPPORTED.update);
     const { r, sloppy } = options;
-    const call = this.#newCall(options);
+    const call = { ...this.#newCall(options), isUpdate: true };
     let failures = 0;
     for (let tries = 0; ; tries++) {
       const current = await this.#read<T>(call, bucket, key, { r, sloppy }).catch(asResult);
@@ -146,8 +146,8 @@ export class Client {
       if (!(result instanceof RondoError)) return result;
       if (!(result instanceof NotAppliedError)) throw result;
 
-      // After a conflict, another client has made progress, so that does not use up an attempt.
-      if (result.code !== "precondition_failed") {
+      // After a conflict, another client has made progress, so that does not use up an attempt. Nor does overload.
+      if (result.code !== "precondition_failed" && result.code !== "overloaded") {
         failures++;
         const isRetryable = result.temporary || result.code === "too_many_siblings";
         if (!isRetryable || failures === MAX_TRIES) throw result;

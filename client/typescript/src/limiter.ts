@@ -14,7 +14,9 @@ export interface Call {
   readonly signal?: AbortSignal;
   /** The application has set no timeout. */
   readonly hasDefaultLimit?: boolean;
-  /** When it got its first slot, or got it back after overload. */
+  /** Its write could overwrite newer ones after a wait, so after overload it starts again with a read. */
+  readonly isUpdate?: boolean;
+  /** When its last round began, after any wait. It is undefined until the call has had a slot. */
   started?: number;
   /** How long the nodes took to refuse it as overloaded. */
   readonly lastRoundMs?: number;

@@ -101,6 +101,7 @@ export class Transport {
       if (!(result instanceof RondoError)) return result;
       if (!isOverloadRefusal(result)) throw result;
       result.circumstances.roundMs = performance.now() - began;
+      if (call.isUpdate && !request.readOnly) throw result;
       if (!(await waitOut(result, call))) {
         throw call.signal?.aborted ? aborted(call.signal) : result;
       }

@@ -386,6 +386,13 @@ virtual("a batch uses its time after whole requests were refused", async () => {
   assert.equal(requests.length, replies.length);
 });
 
+virtual("an update reads again after overload", async () => {
+  const missing = json({ status: 404, code: "key_not_found" }, 404);
+  const { db, requests } = scripted([missing, overloaded, missing, ok], ["a"]);
+  await db.update("b", "k", () => 1);
+  assert.deepEqual(requests.map(({ method }) => method), ["GET", "PUT", "GET", "PUT"]);
+});
+
 virtual("a signal ends a lock's wait after overload", async () => {
   const { db, requests } = scripted([overloaded], ["a"]);
   const controller = new AbortController();
