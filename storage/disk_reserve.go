@@ -108,12 +108,10 @@ func (v *diskReserve) updateLevel() (changed bool, err error) {
 	v.free.Store(free)
 	v.total.Store(total)
 
-	// Leaving a level requires some extra space, so that the level does not flap.
-	hysteresis := v.reserve(total) / 8
 	previous := v.level.Load()
 	reached := func(level int32) bool {
 		if previous >= level {
-			return free < v.threshold(level)+hysteresis
+			return free < v.threshold(level)+v.hysteresis()
 		}
 		return free < v.threshold(level)
 	}
@@ -136,6 +134,9 @@ func (v *diskReserve) threshold(level int32) int64 {
 	return max(reserve, v.nextCompaction.Load()+reserve/2)
 }
 
+// hysteresis returns the extra bytes that must be free to leave a level, so that the level does not flap.
+func (v *diskReserve) hysteresis() int64 { return v.reserve(v.total.Load()) / 8 }
+
 // isLow reports whether client writes are rejected.
 func (v *diskReserve) isLow() bool { return v.level.Load() != spaceOK }
 
@@ -155,7 +156,8 @@ func (v *diskReserve) checkLevelBelow(level int32) error {
 
 // fullError returns the error for a write that is rejected at the given level.
 func (v *diskReserve) fullError(level int32) error {
-	return disk.NotApplied(fmt.Errorf("%w: %d bytes are free on the volume, and %d are reserved", ErrFull, v.free.Load(), v.threshold(level)))
+	needed := v.threshold(level) + v.hysteresis()
+	return disk.NotApplied(fmt.Errorf("%w: %d bytes are free on the volume, and writes resume at %d", ErrFull, v.free.Load(), needed))
 }
 
 // compactionBudget returns how many bytes a manual compaction may rewrite at once: half of what the

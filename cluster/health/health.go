@@ -299,7 +299,7 @@ func (e *evaluation) impairedKinds() map[string]bool {
 
 // fullDiskAdvice follows the word "enlarge". It omits deleting keys, which is refused once half of the
 // reserve is used, and does not help if the space is held by keys that await garbage collection.
-const fullDiskAdvice = "each full volume, or delete other files on it, or drop a bucket whose data you do not need with DELETE /v1/buckets/BUCKET?drop=true (which also deletes its settings, and needs some free space)"
+const fullDiskAdvice = "each full volume, or delete other files on it, or drop a bucket whose data you do not need with DELETE /v1/buckets/BUCKET?drop=true (stop its writers first, because that also deletes its settings; it fails with no free space at all)"
 
 // describeProblems describes what is wrong. down lists the nodes that are down, except for those in an
 // unreachable region, and those for which peers know a cause. details has sentences about the impairments.

@@ -139,7 +139,7 @@ func (v *view) explainNoMajority(l *ring.Layout) string {
 		return "too few of the live ones can vote now: see their logs"
 	}
 	if 2*len(dead) < len(l.Voters()) {
-		return `too few of the live ones can vote now: one that has lost data waits for the dead members, so bring those back; if they are permanently lost, find the live member with "losses" in GET /v1/node?node=NAME, accept them with POST /v1/node?node=NAME {"accept_loss":"ID"} (rondo accept-loss), and try again in a minute`
+		return `too few of the live ones can vote now: if GET /v1/cluster/health reports a full or failed disk, fix that; otherwise one that has lost data waits for the dead members, so bring those back; if they are permanently lost, find the live member with "losses" in GET /v1/node?node=NAME, accept them with POST /v1/node?node=NAME {"accept_loss":"ID"} (rondo accept-loss), and try again in a minute`
 	}
 	slices.Sort(dead)
 	return namesWithIsOrAre(dead) + " dead: " + v.majorityAdvice(l)
