@@ -22,14 +22,32 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// maxSingleReads bounds how many reads of one batch are performed singly at the same time.
-const maxSingleReads = 16
+const (
+	// maxSingleReads bounds how many reads of one batch are performed singly at the same time.
+	maxSingleReads = 16
 
-// getBatch performs the reads of a batch, each with the guarantees of Get. It first asks each node
-// once for all its keys, which completes the reads whose replicas agree. It repeats the others
-// singly, so that they can wait, ask other replicas, or repair.
+	// maxBatchRepairs bounds how many keys of one batch are repaired at the same time.
+	maxBatchRepairs = 256
+
+	// maxUnresolvedBytes is the size of the objects above which batched reads begin no further round.
+	// It leaves room for two versions of everything that fits in a response.
+	maxUnresolvedBytes = 2 * api.MaxBatchBytes
+)
+
+// getBatch performs the reads of a client's batch, and reports them to the observer.
 func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budget.Share) {
-	limit := &responseLimit{memory: memory}
+	c.readAll(ctx, reads, api.MaxBatchBytes, memory)
+	for _, r := range reads {
+		c.reportSiblings(r.Result.Object)
+		c.reportBatchItem("read", r.Err)
+	}
+}
+
+// readAll performs reads, each with the guarantees of Get. It first asks each node for all its keys
+// at once. It repeats the reads that this does not complete singly, so that they can wait, hedge or
+// ask a leader. Once the results have maxBytes, further reads fail with api.CodeTooLarge.
+func (c *Coordinator) readAll(ctx context.Context, reads []*Read, maxBytes int, memory *budget.Share) {
+	limit := &responseLimit{memory: memory, maxBytes: int64(maxBytes)}
 	if memory != nil {
 		limit.baseline = memory.Taken
 	}
@@ -38,19 +56,20 @@ func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budge
 		r.Err = e
 	}
 	succeed := func(r *Read, result ReadResult) {
-		result.Object = c.VisibleObject(result.Object)
+		stored := result.Object
+		result.Object = c.VisibleObject(stored)
+		r.expiring = dependsOnClock(stored, result.Object.CountValues() > 0)
 		if e := limit.add(result.Object); e != nil {
 			fail(r, e)
 			return
 		}
 		r.Result = result
-		c.reportSiblings(result.Object)
 	}
 
 	var singles errgroup.Group
 	singles.SetLimit(maxSingleReads)
 	inFlight := semaphore.NewWeighted(api.MaxBatchBytes)
-	for _, r := range c.tryBatchedReads(ctx, reads, succeed) {
+	for _, r := range c.tryBatchedReads(ctx, reads, memory, succeed) {
 		size := min(int64(r.size), api.MaxBatchBytes)
 		_ = inFlight.Acquire(context.WithoutCancel(ctx), size) // cannot fail; the reads that it waits for end with ctx
 		singles.Go(func() error {
@@ -73,17 +92,14 @@ func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budge
 		})
 	}
 	_ = singles.Wait() // errors are reported per read
-
-	for _, r := range reads {
-		c.reportBatchItem("read", r.Err)
-	}
 }
 
-// responseLimit limits the objects that a batch returns to api.MaxBatchBytes, and charges them to
+// responseLimit limits the objects that a batch returns to maxBytes, and charges them to
 // the request's memory. The first object may be larger. It is safe for concurrent use.
 type responseLimit struct {
 	mu       sync.Mutex
 	memory   *budget.Share
+	maxBytes int64
 	baseline int64 // bytes of memory that the request held before the reads
 	bytes    int64 // of the objects so far
 	refused  bool  // an object did not fit, so reading more would probably be in vain
@@ -92,7 +108,7 @@ type responseLimit struct {
 func (l *responseLimit) isReached() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refused || l.bytes >= api.MaxBatchBytes
+	return l.refused || l.bytes >= l.maxBytes
 }
 
 // add accounts for an object. If it returns an error, the object does not fit, and the client must
@@ -101,7 +117,7 @@ func (l *responseLimit) add(object vclock.Object) *request.Error {
 	size := int64(vclock.EncodedSize(object))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.bytes > 0 && l.bytes+size > api.MaxBatchBytes {
+	if l.bytes > 0 && l.bytes+size > l.maxBytes {
 		l.refused = true
 		return responseFullError()
 	}
@@ -123,32 +139,77 @@ type batchedRead struct {
 }
 
 // tryBatchedReads asks a quorum for each key, with one message per node. It calls succeed for the
-// reads whose replicas agree, and returns the others.
-func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, succeed func(*Read, ReadResult)) (unresolved []*Read) {
+// reads that it completes, and returns the others in their order. memory is charged for the objects
+// that it keeps between rounds.
+//
+// A few keys usually differ because they are being written, and are better left to single reads, which
+// share their repairs. If many are left, a replica is down or behind. Further rounds then replace it or
+// fetch its objects, so that the number of round trips does not depend on the number of keys.
+func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, memory *budget.Share, succeed func(*Read, ReadResult)) (unresolved []*Read) {
 	if len(reads) < 2 {
 		return reads
 	}
+	complete := func(a *batchedRead, result ReadResult) {
+		c.hedges.CreditRead()
+		a.item.batched = true
+		succeed(a.item, result)
+	}
+	held := memory.NewSibling()
+	defer held.Release()
 
-	var batches []*readBatch
-	var attempts []*batchedRead
+	attempts := c.newBatchedReads(ctx, reads)
+	for c.runReadRound(ctx, attempts) {
+		attempts = slices.DeleteFunc(attempts, func(a *batchedRead) bool {
+			if a.needsRepair() {
+				return false
+			}
+			result, ok := a.result(ctx)
+			if ok {
+				complete(a, result)
+			}
+			return ok || a.item.size >= replica.LargeObject
+		})
+		if !canContinueBatched(attempts, &held) {
+			attempts = nil
+		}
+	}
+	repairBatchedReads(ctx, attempts, complete)
+	return slices.DeleteFunc(slices.Clone(reads), func(r *Read) bool { return r.batched })
+}
+
+// newBatchedReads returns an attempt for each read that can be part of a batch.
+func (c *Coordinator) newBatchedReads(ctx context.Context, reads []*Read) (attempts []*batchedRead) {
 	now := time.Now()
 	for _, r := range reads {
+		if r.size >= replica.LargeObject {
+			continue
+		}
 		t, e := c.readTarget(r.Key, r.Options)
 		if e != nil || c.config.Buckets.AwaitReadable(ctx, r.Key.Bucket) != nil {
-			unresolved = append(unresolved, r)
 			continue
 		}
 		a := &batchedRead{item: r, readAttempt: c.newReadAttempt(&t, r.Options)}
 		a.start = now
 		a.options.Memory = nil
 		a.ranking = c.rankForRead(&a.target, now, a.op)
-		if t.need.Shortfall(a.ranking.usableSet) != 0 {
-			unresolved = append(unresolved, r)
-			continue
+		if t.need.Shortfall(a.ranking.usableSet) == 0 {
+			attempts = append(attempts, a)
 		}
+	}
+	return attempts
+}
 
-		attempts = append(attempts, a)
-		withObject := true // only from the first replica
+// runReadRound sends the requests that the attempts need next, and waits for the replies. It returns
+// false if there are none to send.
+func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead) bool {
+	var batches []*readBatch
+	now := time.Now()
+	for _, a := range attempts {
+		for i := range a.tally.ReplicasToFetch().All() {
+			a.tally.RecordObjectRequest(i)
+			batches = addToReadBatch(batches, a, i, true)
+		}
+		withObject := !a.tally.HasObject()
 		for i := a.replacementReplica(a.progress()); i >= 0; i = a.replacementReplica(a.progress()) {
 			a.tally.RecordRequest(i)
 			a.results[i].sentAt = now
@@ -156,33 +217,63 @@ func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, succee
 			withObject = false
 		}
 	}
-
-	c.sendReadBatches(ctx, batches)
-	for _, a := range attempts {
-		result, ok := a.result(ctx)
-		if !ok {
-			unresolved = append(unresolved, a.item)
-			continue
-		}
-		c.hedges.CreditRead()
-		succeed(a.item, result)
+	if len(batches) == 0 || ctx.Err() != nil {
+		return false
 	}
-	return unresolved
+	c.sendReadBatches(ctx, batches)
+	return true
 }
 
-// result returns the result of the read if it needs no further messages: a quorum holds the same
-// object on disk, and Get would return that object.
-func (a *batchedRead) result(ctx context.Context) (ReadResult, bool) {
+// canContinueBatched reports whether the attempts that a round has left should go on together, and
+// charges their objects to memory. Reads for writes do not, because their writes are then performed singly.
+func canContinueBatched(attempts []*batchedRead, memory *budget.Share) bool {
+	if len(attempts) <= maxSingleReads || attempts[0].options.forWrite {
+		return false
+	}
+	var bytes int64
+	for _, a := range attempts {
+		bytes += a.objectBytes
+	}
+	return bytes <= maxUnresolvedBytes && memory.TryGrow(bytes)
+}
+
+// repairBatchedReads repairs the stale replicas of the attempts that have a quorum, and calls complete,
+// from several goroutines, for those that succeed.
+func repairBatchedReads(ctx context.Context, attempts []*batchedRead, complete func(*batchedRead, ReadResult)) {
+	var repairs errgroup.Group
+	repairs.SetLimit(maxBatchRepairs)
+	for _, a := range attempts {
+		if ctx.Err() != nil {
+			break
+		}
+		repairs.Go(func() error {
+			if result, ok := a.result(ctx); ok {
+				complete(a, result)
+			}
+			return nil
+		})
+	}
+	_ = repairs.Wait() // a read that fails here is repeated singly
+}
+
+// needsRepair reports whether the replicas that have responded differ, or have yet to sync the object.
+func (a *batchedRead) needsRepair() bool {
 	needsSync := a.dirty != 0 && !a.options.forWrite
-	if a.tally.Verdict() != tally.Won || !a.tally.ReplicasAgree() || needsSync {
+	return needsSync || !a.tally.ReplicasAgree()
+}
+
+// result returns the result of the read if the objects of a quorum are known, and Get would return what
+// they merge to. If needsRepair is true, it first waits for that repair.
+func (a *batchedRead) result(ctx context.Context) (ReadResult, bool) {
+	if a.tally.Verdict() != tally.Won {
 		return ReadResult{}, false
 	}
-	object := a.tally.Merged()
-	if !a.satisfiesSession(object) || !a.isValidUnderCurrentRing() || a.needsLeader(object, nil) {
+	merged := a.tally.Merged()
+	if !a.satisfiesSession(merged) {
 		return ReadResult{}, false
 	}
-	result, e := a.repairAndRespond(ctx, object) // there is nothing to repair
-	return result, e == nil
+	result, e := a.repairAndRespond(ctx, merged)
+	return result, e == nil && a.isValidUnderCurrentRing() && !a.needsLeader(result.Object, nil)
 }
 
 // readBatch holds the reads for one node that have the same ring layout and bucket.
@@ -237,9 +328,8 @@ func (r readBatchReply) record() {
 	}
 }
 
-// sendReadBatches sends the messages, and records the replies that arrive in time. It does not
-// replace or hedge: the reads of a node that fails or is slow are repeated singly, and quorumCall
-// does that for them.
+// sendReadBatches sends the messages, and records the replies that arrive in time. A node that
+// is slow counts as failed for these reads.
 func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch) {
 	start := time.Now()
 	var maxWait time.Duration
@@ -275,6 +365,7 @@ func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch)
 		case <-timer.C:
 			for batch := range open {
 				c.health.Of(batch.to).RecordSlow(time.Now(), "read", maxWait)
+				readBatchReply{batch: batch, err: context.DeadlineExceeded, took: maxWait}.record()
 			}
 			return
 		case <-ctx.Done():

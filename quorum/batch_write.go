@@ -193,7 +193,7 @@ func (c *Coordinator) planBatch(ctx context.Context, items []*Write, putSingly f
 		}
 	}
 
-	unresolved := c.tryBatchedReads(ctx, reads, func(read *Read, current ReadResult) {
+	unresolved := c.tryBatchedReads(ctx, reads, nil, func(read *Read, current ReadResult) {
 		p := awaitingRead[read]
 		if c.isExpiredByAnyClock(current) || c.shouldPruneRemovedCounters(p.target, &p.options, current.Object) {
 			putSingly(p.item) // it has to read again: see readBase

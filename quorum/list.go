@@ -27,7 +27,7 @@ import (
 //	salvageSource  as the first two, but on all live replicas             list_salvage.go
 //
 // list_scan.go has the scan of many partitions, list_resolve.go the decision about keys from a listing
-// index, and list_cursor.go the cursors.
+// index, list_read.go the quorum reads of a page, and list_cursor.go the cursors.
 
 // maxListBytes is the total size of values after which a page ends.
 const maxListBytes = 16 << 20
@@ -182,7 +182,7 @@ type listCandidate struct {
 	valueSize int
 }
 
-// pager builds one page. Only one goroutine uses it, unless noted otherwise.
+// pager builds one page. Only one goroutine uses it.
 type pager struct {
 	c       *Coordinator
 	bucket  string
@@ -193,6 +193,7 @@ type pager struct {
 	position  replica.Position // all entries up to and including this position are decided
 	exhausted bool             // there are no entries after position
 	page      ListPage
+	window    budget.Window // how many keys to read at once
 
 	segmentEnd int // with ListOptions.Segments, the first partition after the segment
 }
@@ -217,6 +218,7 @@ func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *req
 	}
 
 	p := &pager{c: c, bucket: bucket, options: options}
+	p.window = budget.NewWindow(p.maxBytes() / assumedObjectSize)
 	start, cursorValid := decodeCursor(bucket, options.cursorScope(), options.Cursor, layout.Partitions())
 	settings := c.config.Buckets.Get(bucket)
 	var err *request.Error

@@ -3,7 +3,6 @@ package quorum
 import (
 	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"slices"
 	"strings"
@@ -20,11 +19,6 @@ import (
 )
 
 const (
-	// initialSearchBatch is the number of candidates that a search reads first. The batch size then
-	// doubles while the page has room. It starts small because values may be large, and grows because
-	// many entries may belong to expired values.
-	initialSearchBatch = 128
-
 	// indexBuildWait is how long a search waits for an index that is being built, which is ample for an
 	// empty bucket. indexBuildPoll is the time between its attempts.
 	indexBuildWait = time.Second
@@ -43,8 +37,11 @@ type searchSource struct {
 	scanner partitionScanner
 	query   replica.SearchQuery
 
-	matches   map[string]searchMatch // confirmed matches, by key
-	batchSize int                    // number of candidates to confirm next
+	matches map[string]searchMatch // confirmed matches, by key
+
+	// batchSize is the most candidates to confirm at once. It doubles while the page has room, because
+	// many entries may belong to expired values.
+	batchSize int
 
 	// buildDeadline is when the search stops waiting for an index build. It is zero until it first waits.
 	buildDeadline time.Time
@@ -84,7 +81,7 @@ func newSearchSource(p *pager, settings *request.Bucket) (*searchSource, *reques
 		scanner:   newPartitionScanner(p),
 		query:     replica.SearchQuery{Index: options.By, Ranges: ranges, WithMembers: fields.HasMembers(options.By) && !options.IgnoreMembers},
 		matches:   map[string]searchMatch{},
-		batchSize: min(options.Limit, initialSearchBatch),
+		batchSize: options.Limit,
 	}, nil
 }
 
@@ -165,48 +162,20 @@ func (s *searchSource) estimateNodeCosts(plan *scanPlan) map[ring.NodeID]float64
 	return costs
 }
 
-// resolve implements entrySource. It confirms one batch of candidates, and adapts the batch size.
+// resolve implements entrySource. It reads the keys of some candidates, and records those that match.
 func (s *searchSource) resolve(ctx context.Context, candidates []listCandidate) (int, *request.Error) {
-	batch := candidates[:min(len(candidates), s.batchSize)]
-	decided, err := s.confirmCandidates(ctx, batch)
-	if err != nil {
-		return 0, err
-	}
-	if decided < len(batch) {
-		s.batchSize = decided
-	} else {
-		s.batchSize = min(2*s.batchSize, api.MaxPageKeys)
-	}
-	return decided, nil
-}
-
-// confirmCandidates reads the keys of the candidates in one batch of quorum reads, and records
-// those that match. It returns the number of candidates decided: at least one, and fewer than all
-// if the values are too large for one response.
-func (s *searchSource) confirmCandidates(ctx context.Context, candidates []listCandidate) (int, *request.Error) {
+	candidates = candidates[:min(len(candidates), s.batchSize)]
 	reads, candidateIndexes := s.newReads(candidates)
-	memory := s.options.Memory.NewSibling()
-	defer memory.Release()
-	s.c.getBatch(ctx, reads, &memory)
-
-	for i, read := range reads {
-		var err *request.Error
-		if !errors.As(read.Err, &err) {
-			if err := s.recordIfMatch(read); err != nil {
-				return 0, err
-			}
-			continue
+	done, err := s.readKeys(ctx, reads)
+	for j, i := range candidateIndexes {
+		if j == done {
+			return i, err
 		}
-
-		batchTooLarge := err.Code == api.CodeTooLarge && len(reads) > 1
-		if !batchTooLarge {
-			return 0, err
+		if err := s.recordIfMatch(reads[j]); err != nil {
+			return i, err
 		}
-		if candidateIndexes[i] == 0 {
-			return s.confirmCandidates(ctx, candidates[:1]) // read it alone, to make progress
-		}
-		return candidateIndexes[i], nil
 	}
+	s.batchSize = min(2*s.batchSize, api.MaxPageKeys)
 	return len(candidates), nil
 }
 
@@ -220,7 +189,7 @@ func (s *searchSource) newReads(candidates []listCandidate) (reads []*Read, cand
 			continue
 		}
 		seen[name] = true
-		reads = append(reads, &Read{Key: ring.NewKey(s.bucket, name), Options: ReadOptions{R: s.options.R, Sloppy: No}})
+		reads = append(reads, s.newRead(name, 0))
 		candidateIndexes = append(candidateIndexes, i)
 	}
 	return reads, candidateIndexes

@@ -231,7 +231,7 @@ func TestListWithLittleMemory(t *testing.T) {
 		defer c.close()
 		const size = 512 << 10
 		large := request.Value{ContentType: vclock.TypeBytes, Bytes: make([]byte, size)}
-		for i := range maxListReads {
+		for i := range maxSingleReads {
 			_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), large, WriteOptions{})
 			require.NoError(t, err)
 		}
@@ -241,7 +241,7 @@ func TestListWithLittleMemory(t *testing.T) {
 			t.Fatal("no memory")
 		}
 		page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{
-			Limit: maxListReads, Values: true, Memory: &own,
+			Limit: maxSingleReads, Values: true, Memory: &own,
 		})
 		if err != nil {
 			errorOf(t, err, api.CodeOverloaded)
@@ -256,7 +256,7 @@ func TestPageReadsOnlyTheValuesThatFit(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		const size = 10_000
-		for i := range 10 * maxListReads {
+		for i := range 10 * maxSingleReads {
 			mustWrite(t, c.node(1), ring.NewKey("b", fmt.Sprint(i)), text(strings.Repeat("x", size)), WriteOptions{W: request.All})
 		}
 		for _, fitting := range []int{1, 6} {

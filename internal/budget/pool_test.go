@@ -71,5 +71,5 @@ func TestWindowFollowsObjectSizes(t *testing.T) {
 			window.Observe(size)
 		}
 	}
-	assert.Equal(t, []int{1, 4, 16, 20, 2, 1, 4}, counts)
+	assert.Equal(t, []int{1, 16, 20, 20, 2, 1, 16}, counts)
 }

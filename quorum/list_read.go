@@ -1,0 +1,64 @@
+package quorum
+
+import (
+	"context"
+	"errors"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// assumedObjectSize is the size in bytes with which a page plans its first reads, because scans do not
+// report the sizes of small objects. A default page begins with 128 keys.
+const assumedObjectSize = 128 << 10
+
+// newRead returns the read of a key whose object may have size bytes, or 0 if that is unknown. The quorum is
+// strict, because fallback replicas would report the key as missing.
+func (p *pager) newRead(name string, size int) *Read {
+	return &Read{Key: ring.NewKey(p.bucket, name), Options: ReadOptions{R: p.options.R, Sloppy: No}, size: size}
+}
+
+// readKeys performs as one batch about as many of the reads as fit on the page. It returns the length of
+// the prefix that has succeeded, which is at least 1 unless there is an error or no read. The caller must
+// charge the objects that it keeps to ListOptions.Memory.
+func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *request.Error) {
+	if len(reads) == 0 {
+		return 0, nil
+	}
+	reads = reads[:p.window.Next(p.maxBytes()-p.page.Size, len(reads))]
+	maxBytes := p.maxBytes()
+	for _, read := range reads {
+		maxBytes += read.size // the caller has chosen these to fit, except for the last
+	}
+
+	// This share ends before the caller charges the objects, or a large one could never be listed.
+	memory := p.options.Memory.NewSibling()
+	p.c.readAll(ctx, reads, maxBytes, &memory)
+	memory.Release()
+
+	for done < len(reads) && !errors.As(reads[done].Err, &err) {
+		done++
+	}
+	isOutOfRoom := err != nil && (err.Code == api.CodeTooLarge || err.Code == api.CodeOverloaded)
+	if isOutOfRoom {
+		p.window = budget.Window{}
+	}
+	for _, read := range reads[:done] {
+		p.window.Observe(vclock.EncodedSize(read.Result.Object))
+	}
+
+	switch {
+	case isOutOfRoom && done == 0 && len(reads) > 1:
+		// Later keys have taken the room. Drop their results, and read the first key alone.
+		for _, read := range reads {
+			*read = *p.newRead(read.Key.Name, read.size)
+		}
+		return p.readKeys(ctx, reads[:1])
+	case done > 0 && err != nil && err.Code == api.CodeTooLarge:
+		return done, nil
+	}
+	return done, err
+}
