@@ -36,7 +36,7 @@ type groupBallots struct {
 	highest register.Ballot
 
 	// leader is the highest promise known to be in effect on some replica. This node's own attempts
-	// count only once a majority has confirmed them.
+	// count only once a majority has confirmed them, or they have won a tie.
 	leader register.Promise
 
 	// After a preemption, this node does not propose until backoffUntil.
@@ -97,6 +97,19 @@ func (b *ballots) observePromise(group ring.ReplicaGroup, promise register.Promi
 	if promise.Ballot > g.leader.Ballot {
 		g.leader = promise
 	}
+}
+
+// observeRival records the promise that a replica has returned instead of making this node's own.
+//
+// Two owners that take over at the same time choose the same ballot, and each is refused by the other's
+// replica. If each followed the other, both would be asked to take over again, and with a round trip
+// longer than the backoff they would tie forever. So both follow the one with the higher nonce.
+func (b *ballots) observeRival(group ring.ReplicaGroup, own, rival register.Promise) {
+	if own.Ballot == rival.Ballot && own.Nonce > rival.Nonce {
+		b.observePromise(group, own)
+		return
+	}
+	b.observePromise(group, rival)
 }
 
 // highestPromise returns the highest promise known for a group.
