@@ -33,6 +33,7 @@ type Network struct {
 	sockets map[string]*Listener // by host:port
 	streams map[*Stream]struct{} // both ends, until both are gone
 	dials   int                  // number of connection attempts, used to assign local ports
+	bytes   int                  // see Traffic
 	changed chan struct{}        // closed and replaced when a waiting dial may succeed
 }
 
@@ -130,6 +131,14 @@ func (n *Network) ResetConnections(a, b string) {
 			s.fail(errReset)
 		}
 	}
+}
+
+// Traffic returns the bytes that all hosts have sent in packets and streams, and the number of connections
+// that they have opened.
+func (n *Network) Traffic() (bytes, connections int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.bytes, n.dials
 }
 
 // Reaches reports whether a round trip between two hosts is possible now: the link is not cut, and

@@ -19,6 +19,7 @@ type segment struct {
 
 // send puts a segment in flight.
 func (s *Stream) send(g segment) {
+	s.host.network.bytes += g.bytes
 	s.inFlight = append(s.inFlight, g)
 	s.schedule()
 	s.updateTimeout(g.end != errReset)

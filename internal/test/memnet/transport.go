@@ -61,6 +61,7 @@ func (t *Transport) send(addr string, packet []byte) {
 	from := h.name
 	to := hostOf(addr)
 	r := n.rules[link{from, to}]
+	n.bytes += len(packet)
 	copies := 1
 	if r.Cut || r.exceedsMTU(len(packet)) || n.rand.Float64() < r.Drop {
 		return
