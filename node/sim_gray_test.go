@@ -175,6 +175,8 @@ var grayValue = `{"text":"` + strings.Repeat("x", 2000) + `"}`
 type grayRun struct {
 	*apiTest
 	random *rand.Rand
+
+	wrongMTU []string // the nodes that have this fault
 }
 
 func newGrayRun(a *apiTest, seed uint64) *grayRun {
@@ -222,6 +224,7 @@ func (r *grayRun) runIncident() {
 
 	r.t.Log("all faults end")
 	require.NoError(r.t, r.s.endFaults())
+	r.wrongMTU = nil
 	time.Sleep(grayRecoveryTime)
 	r.wantHealthyWithoutWarnings()
 	r.wantRequestsToSucceed("all faults have ended")
@@ -249,12 +252,22 @@ func (r *grayRun) injectFault(node, other string) {
 		"oneway " + node + " " + other,
 		"closed " + node,
 	}
-	r.step(faults[r.random.IntN(len(faults))])
+	fault := faults[r.random.IntN(len(faults))]
+	if fault == "mtu "+node {
+		r.wrongMTU = append(r.wrongMTU, node)
+	}
+	r.step(fault)
 }
 
 // awaitDetection lets the faults last for grayDetectionTime. Requests may fail meanwhile.
 func (r *grayRun) awaitDetection(withTraffic bool) {
 	r.t.Log("traffic:", withTraffic)
+	if !withTraffic {
+		// Unless somebody asks, a wrong MTU on idle links goes unnoticed for minutes.
+		for _, node := range r.wrongMTU {
+			r.call(node, http.MethodGet, "cluster/safe-to-stop?node="+node, "")
+		}
+	}
 	const requests = 20
 	var traffic sync.WaitGroup
 	for i := range requests {

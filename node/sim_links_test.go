@@ -54,6 +54,19 @@ func (a *apiTest) peerSeenBy(observer, name string) gossip.Node {
 	return nodes[slices.IndexFunc(nodes, func(n gossip.Node) bool { return n.Name == name })]
 }
 
+// awaitLossyLink requires that one node finds a wrong MTU on its link to another within a time limit.
+func (a *apiTest) awaitLossyLink(observer, name string, limit time.Duration) {
+	a.t.Helper()
+	for began := time.Now(); !a.peerSeenBy(observer, name).LosesLargePackets; time.Sleep(100 * time.Millisecond) {
+		require.Less(a.t, time.Since(began), limit, "%s has not noticed the MTU of %s", observer, name)
+	}
+}
+
+// checkLinks makes all nodes check their links, as safe-to-stop does.
+func (a *apiTest) checkLinks() {
+	a.call("n1", http.MethodGet, "cluster/safe-to-stop?node=n1", "")
+}
+
 func TestIdleNodeLosesLargePackets(t *testing.T) {
 	for name, setup := range map[string][]string{"plain": {"cluster 3"}, "TLS": {"secret", "cluster 3"}} {
 		t.Run(name, func(t *testing.T) {
@@ -65,7 +78,8 @@ func TestIdleNodeLosesLargePackets(t *testing.T) {
 						r.MTU = 1400
 					}
 				})
-				a.do("wait 7s", "reset n1 n3")
+				a.awaitLossyLink("n1", "n3", 5*time.Minute)
+				a.do("wait 4s", "reset n1 n3")
 				for range 60 {
 					seen := a.peerSeenBy("n1", "n3")
 					require.Equal(t, gossip.Unreachable, seen.Health)
@@ -92,6 +106,7 @@ func TestRequestsAvoidNodeThatLosesLargePackets(t *testing.T) {
 				a.createBucketOfEachType()
 				a.useEachBucketType("n3", 12, `{"n":1}`)
 				a.do("mtu n3")
+				a.call("n1", http.MethodPut, "kv/lww/0?timeout=100ms", documentAboveMTU)
 				for _, node := range []string{"n1", "n2"} {
 					a.do("wait 8s")
 					a.useEachBucketType(node, 12, documentAboveMTU)
@@ -110,6 +125,7 @@ func TestSmallRequestsUseLinksThatLoseLargePackets(t *testing.T) {
 				a.createBucketOfEachType()
 				a.do("wait 5s")
 				a.do(faults...)
+				a.checkLinks()
 				a.do("wait 10s")
 				require.True(t, a.peerSeenBy("n1", "n3").LosesLargePackets)
 				a.wantPage("n1", "/readyz", `"status":"ready"`)
@@ -127,7 +143,9 @@ func TestWrongMTUBetweenAllZonesLeavesNodesReady(t *testing.T) {
 				r.MTU = 1400
 			}
 		})
+		a.checkLinks()
 		a.do("wait 15s")
+		require.True(t, a.peerSeenBy("n1", "n3").LosesLargePackets)
 		for node := range zones {
 			a.wantPage(node, "/readyz", `"status":"ready"`)
 		}
