@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -193,11 +194,11 @@ func (in *instance) ownedRecoveringGroups(layout *ring.Layout) []ring.ReplicaGro
 }
 
 // observedImpairments lists the other nodes of the ring on which this node's requests cannot count. They
-// may not know that themselves.
-func (in *instance) observedImpairments() (observed []api.Impairment) {
+// may not know that themselves. isChecked says whether enough is known about the MTU of a link.
+func (in *instance) observedImpairments(isChecked func(ring.NodeID) bool) (observed []api.Impairment) {
 	for _, n := range in.members.Nodes() {
 		isPeer := n.ID != in.store.NodeID() && (n.Member || n.Joining)
-		isUsable := n.Health == gossip.Alive && in.client.HasCheckedMTU(n.ID)
+		isUsable := n.Health == gossip.Alive && isChecked(n.ID)
 		if !isPeer || isUsable {
 			continue
 		}
@@ -211,7 +212,7 @@ func (in *instance) observedImpairments() (observed []api.Impairment) {
 		}
 		switch {
 		case n.Health == gossip.Alive:
-			// A restart may have moved either node to a host with a wrong MTU.
+			// A restart or a change of the network may have left the link with a wrong MTU.
 			impairment.Cause = api.CauseLinkUnchecked
 			impairment.Message = "the link to it has not been checked yet"
 		case n.DiskFailed:
@@ -228,5 +229,11 @@ func (in *instance) observedImpairments() (observed []api.Impairment) {
 
 // knownImpairments lists the impairments of all nodes, as far as this one knows them without asking.
 func (in *instance) knownImpairments() []api.Impairment {
-	return append(in.impairments(), in.observedImpairments()...)
+	return append(in.impairments(), in.observedImpairments(in.client.HasCheckedMTU)...)
+}
+
+// checkImpairments is knownImpairments for safe-to-stop, which must not rely on an old check of a link.
+func (in *instance) checkImpairments(ctx context.Context) []api.Impairment {
+	in.client.CheckLinks(ctx)
+	return append(in.impairments(), in.observedImpairments(in.client.HasRecentMTUCheck)...)
 }

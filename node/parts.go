@@ -383,7 +383,7 @@ func (in *instance) buildTopology() (err error) {
 		AcceptLoss:   in.config.AcceptLoss,
 		AutoReplace:  in.config.AutoReplace,
 		AutoRemove:   in.config.AutoRemove,
-		Impairments:  in.knownImpairments,
+		Impairments:  in.checkImpairments,
 		OutOfService: in.members.OutOfService,
 
 		AwaitEpochCheck: in.members.AwaitEpochCheck,

@@ -106,7 +106,7 @@ func (in *instance) healthReport() health.Report {
 		Node:        in.nodeName(self),
 		ID:          string(self),
 		Impairments: in.impairments(),
-		Observed:    in.observedImpairments(),
+		Observed:    in.observedImpairments(in.client.HasCheckedMTU),
 		Warnings:    in.ownWarnings(),
 	}
 	for _, n := range in.members.Nodes() {

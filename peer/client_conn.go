@@ -149,6 +149,9 @@ func (c *clientConn) tick(now int64, failed []failedCall) (active bool, _ []fail
 	idle := now-lastActivity >= int64(interval)
 	switch {
 	case c.pingSentAt != 0:
+		if now-c.pingSentAt >= int64(doubtAfter) {
+			c.link.mtu.doubt()
+		}
 		if now-c.pingSentAt >= int64(pingTimeout) {
 			c.closeLocked(fmt.Errorf("%w within %v", errPingTimeout, pingTimeout))
 		}

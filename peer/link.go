@@ -352,6 +352,7 @@ func (l *link) onConnected(c *clientConn) bool {
 func (l *link) onClosed(c *clientConn, began int64, connected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.mtu.doubt() // the next connection may take another path, or lead to another host
 	b := &l.ordinaryBackoff
 	config := &l.client.config
 	if c.class == classLarge {

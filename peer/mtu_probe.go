@@ -17,6 +17,9 @@ import (
 // packet. A probe detects that by having the server answer one byte, and echo a full packet. It has a
 // connection of its own, so that it neither hangs requests nor waits behind them. It uses no TLS, whose
 // handshake needs full packets, and carries only zeros.
+//
+// Probes are large, so a link is checked only when it is new, when it is in doubt, and otherwise rarely.
+// Traffic that meets a wrong MTU hangs its connection, which raises the doubt.
 
 const (
 	probeMarker        = 0xec    // the first byte of a probe; neither a hello nor a TLS record starts with it
@@ -26,23 +29,31 @@ const (
 	probesPerCheck = 3           // all of them must be lost, which congestion or a pause does not explain
 	probeTimeout   = time.Second // for the echo of the full packet, in addition to four round trips
 
-	// The interval between checks of a working link grows with the cluster, which bounds a node's traffic.
+	// The interval between checks of a link in doubt grows with the cluster, which bounds a node's traffic.
 	minCheckInterval     = 2 * time.Second
 	checkIntervalPerPeer = 100 * time.Millisecond
+
+	routineCheckInterval = 4 * time.Minute        // for all other links, before jitter
+	doubtAfter           = 500 * time.Millisecond // without a response to a ping
+	checkLinksTimeout    = time.Second            // for Client.CheckLinks; a probe needs three round trips
 )
 
 var errLargePacketLost = errors.New("a small packet was echoed, but a large one was not")
 
-// mtuCheck is the state of the probes of one link.
+// mtuCheck is the state of the probes of one link. Times are on the client's clock.
 type mtuCheck struct {
-	running atomic.Bool
-	dueAt   atomic.Int64 // on the client's clock
-	done    atomic.Bool  // see Client.HasCheckedMTU
-	failed  atomic.Bool  // see Client.LosesLargePackets
+	running   atomic.Pointer[chan struct{}] // closed when the current check ends; nil between checks
+	dueAt     atomic.Int64                  // 0 if the link is new or in doubt
+	notBefore atomic.Int64                  // limits the rate of checks, whatever the doubts
+	expiresAt atomic.Int64                  // see Client.HasRecentMTUCheck; 0 until the first check has ended
+	failed    atomic.Bool                   // see Client.LosesLargePackets
 
 	lastProbePassed     atomic.Bool
 	peerIsWellConnected atomic.Bool // its last reply was wellConnectedReply
 }
+
+// doubt makes the next check due. It takes no lock.
+func (m *mtuCheck) doubt() { m.dueAt.Store(0) }
 
 // LosesLargePackets reports whether small packets reach a node and return, but large ones do not. Requests
 // are sent regardless, because small ones may succeed. It needs regular calls of Monitor, and never blocks.
@@ -78,27 +89,68 @@ func (c *Client) isWellConnected() bool {
 // nothing before that. It never blocks.
 func (c *Client) HasCheckedMTU(to ring.NodeID) bool {
 	l := (*c.links.Load())[to]
-	return l != nil && l.mtu.done.Load()
+	return l != nil && l.mtu.expiresAt.Load() != 0
+}
+
+// HasRecentMTUCheck reports whether LosesLargePackets is at most a few seconds old. It never blocks.
+func (c *Client) HasRecentMTUCheck(to ring.NodeID) bool {
+	l := (*c.links.Load())[to]
+	return l != nil && c.now() < l.mtu.expiresAt.Load()
+}
+
+// CheckLinks checks the links that have not just been checked, and waits up to a second for those that
+// have worked so far. HasRecentMTUCheck then says which results are in.
+func (c *Client) CheckLinks(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, checkLinksTimeout)
+	defer cancel()
+	c.doubtAllLinks()
+	for _, l := range *c.links.Load() {
+		ended := l.mtu.running.Load()
+		if ended == nil || !l.mtu.lastProbePassed.Load() {
+			continue
+		}
+		select {
+		case <-*ended:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// doubtAllLinks starts checks of the connected links. It leaves the others to Monitor, because their
+// nodes may be dead.
+func (c *Client) doubtAllLinks() {
+	for _, l := range *c.links.Load() {
+		l.mtu.doubt()
+		if l.conn.Load() != nil {
+			l.startMTUCheck()
+		}
+	}
 }
 
 // startMTUCheck checks the link in the background, if that is due.
 func (l *link) startMTUCheck() {
 	c := l.client
 	addr, known := c.config.Addr(l.id)
-	if !known || c.now() < l.mtu.dueAt.Load() {
+	if !known || c.now() < max(l.mtu.dueAt.Load(), l.mtu.notBefore.Load()) {
 		return
 	}
 	l.mu.Lock() // Close relies on it to exclude new goroutines
 	defer l.mu.Unlock()
-	if c.closed.Load() || l.mtu.running.Swap(true) {
+	if c.closed.Load() || l.mtu.running.Load() != nil {
 		return
 	}
 	interval := max(minCheckInterval, time.Duration(len(*c.links.Load()))*checkIntervalPerPeer)
-	l.mtu.dueAt.Store(c.now() + int64(c.jitter(interval)))
+	l.mtu.notBefore.Store(c.now() + int64(c.jitter(interval)))
+	l.mtu.dueAt.Store(c.now() + int64(c.jitter(routineCheckInterval)))
+	ended := make(chan struct{})
+	l.mtu.running.Store(&ended)
 	c.running.Go(func() {
-		defer l.mtu.running.Store(false)
 		l.checkMTU(addr)
-		l.mtu.done.Store(true)
+		// The result must outlast a call of CheckLinks that is too early to start another check.
+		l.mtu.expiresAt.Store(c.now() + int64(interval+2*checkLinksTimeout))
+		l.mtu.running.Store(nil)
+		close(ended)
 	})
 }
 
@@ -113,8 +165,10 @@ func (l *link) checkMTU(addr string) {
 			l.mtu.failed.Store(false)
 			return
 		}
+		l.mtu.doubt()
 		if errors.Is(err, errLargePacketLost) {
 			lost++
+			l.client.doubtAllLinks() // they decide isWellConnected
 		}
 	}
 	if lost == probesPerCheck {
@@ -175,9 +229,17 @@ func (s *Server) echoProbe(nc net.Conn) error {
 	if _, err := io.ReadFull(nc, small[:]); err != nil {
 		return errors.Join(errProbe, err)
 	}
-	if s.config.Client != nil && s.config.Client.isWellConnected() {
-		small[0] = wellConnectedReply
+	if c := s.config.Client; c != nil {
+		if c.isWellConnected() {
+			small[0] = wellConnectedReply
+		}
+		// A probe that lasts this long is failing, and the fault may be this node's.
+		timer := time.AfterFunc(probeTimeout, c.doubtAllLinks)
+		defer timer.Stop()
 	}
 	_, err := io.Copy(nc, io.MultiReader(bytes.NewReader(small[:]), io.LimitReader(nc, maxProbeSize)))
+	if err == nil {
+		_, err = nc.Read(small[:]) // the sender closes the connection once it has the echo
+	}
 	return errors.Join(errProbe, err)
 }

@@ -109,9 +109,9 @@ type Config struct {
 	// HasRingConflict reports whether another ring has the same cluster name; nil means never.
 	HasRingConflict func() bool
 
-	// Impairments lists those of this node, and those that it observes in others; nil means none. It must not
-	// block.
-	Impairments func() []api.Impairment
+	// Impairments lists those of this node, and those that it observes in others; nil means none. It may take
+	// up to impairmentsTimeout to bring them up to date.
+	Impairments func(context.Context) []api.Impairment
 
 	// AwaitEpochCheck waits briefly while this node asks others whether it is fenced, and reports whether
 	// it has finished; nil means that it never asks.
@@ -146,7 +146,7 @@ func (c *Config) validate() error {
 		c.OutOfService = func() bool { return false }
 	}
 	if c.Impairments == nil {
-		c.Impairments = func() []api.Impairment { return nil }
+		c.Impairments = func(context.Context) []api.Impairment { return nil }
 	}
 	if c.AwaitEpochCheck == nil {
 		c.AwaitEpochCheck = func(context.Context) bool { return true }

@@ -169,7 +169,7 @@ func (p *process) judgeAllAcked(l *ring.Layout) {
 	}
 }
 
-func (d data) impairments() []api.Impairment {
+func (d data) impairments(context.Context) []api.Impairment {
 	if len(d.RecoveringGroups()) == 0 {
 		return nil
 	}

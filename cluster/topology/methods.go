@@ -15,7 +15,7 @@ var (
 	progressMethod      = rpc.Method[progressRequest, progressReport]{ID: rpc.RingProgress, Timeout: progressTimeout}
 	revisionsMethod     = rpc.Method[struct{}, knownRevisions]{ID: rpc.RingRevisions, Timeout: revisionsTimeout}
 	chosenHashMethod    = rpc.Method[revisionID, chosenHash]{ID: rpc.RingChosenHash, Timeout: progressTimeout}
-	stopRisksMethod     = rpc.Method[stopRisksRequest, stopRisksResponse]{ID: rpc.StopRisks, Timeout: progressTimeout}
+	stopRisksMethod     = rpc.Method[stopRisksRequest, stopRisksResponse]{ID: rpc.StopRisks, Timeout: progressTimeout + impairmentsTimeout}
 	removalNoticeMethod = rpc.Method[removalNotice, struct{}]{ID: rpc.RemovalNotice, Timeout: progressTimeout}
 	everStoredMethod    = rpc.Method[bucketKeysRequest, bool]{ID: rpc.BucketEverStored, Timeout: progressTimeout}
 	bucketSizesMethod   = rpc.Method[struct{}, map[string]api.BucketSize]{ID: rpc.BucketSizes, Timeout: progressTimeout}
@@ -43,8 +43,9 @@ func (m *Manager) registerHandlers(mux *rpc.Mux) {
 	chosenHashMethod.Handle(mux, func(_ context.Context, _ ring.NodeID, id revisionID) (chosenHash, error) {
 		return m.history.lookUp(id), nil
 	})
-	stopRisksMethod.Handle(mux, func(_ context.Context, _ ring.NodeID, request stopRisksRequest) (stopRisksResponse, error) {
-		return stopRisksResponse{Risks: m.config.Data.StopRisks(request.Node), Impairments: m.config.Impairments()}, nil
+	stopRisksMethod.Handle(mux, func(ctx context.Context, _ ring.NodeID, request stopRisksRequest) (stopRisksResponse, error) {
+		impairments := m.config.Impairments(ctx)
+		return stopRisksResponse{Risks: m.config.Data.StopRisks(request.Node), Impairments: impairments}, nil
 	})
 	removalNoticeMethod.Handle(mux, func(_ context.Context, _ ring.NodeID, notice removalNotice) (struct{}, error) {
 		m.remover.recordRemovalNotice(notice)

@@ -4,12 +4,16 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
+
+// impairmentsTimeout is how long Config.Impairments may take.
+const impairmentsTimeout = time.Second
 
 // SafeToStop reports whether a node, given by name or id, can be stopped without breaking a quorum,
 // losing data or preventing a repair. Errors are of type *Error.
