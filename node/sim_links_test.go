@@ -106,9 +106,11 @@ func TestRequestsAvoidNodeThatLosesLargePackets(t *testing.T) {
 				a.createBucketOfEachType()
 				a.useEachBucketType("n3", 12, `{"n":1}`)
 				a.do("mtu n3")
-				a.call("n1", http.MethodPut, "kv/lww/0?timeout=100ms", documentAboveMTU)
+				for key := range 12 { // n3 owns some of them
+					a.call("n1", http.MethodPut, fmt.Sprintf("kv/lww/%d?timeout=100ms", key), documentAboveMTU)
+				}
 				for _, node := range []string{"n1", "n2"} {
-					a.do("wait 8s")
+					time.Sleep(grayDetectionTime)
 					a.useEachBucketType(node, 12, documentAboveMTU)
 					assert.Equal(t, http.StatusConflict, a.call(node, http.MethodGet, "cluster/safe-to-stop?node=n1", "").Status)
 				}
