@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -19,7 +18,6 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 )
@@ -101,18 +99,17 @@ func TestStaleness(t *testing.T) {
 	t.Log("\n" + rows)
 }
 
-// placeLastNodeBehind routes the replica protocol between the last node and the others through a link.
+// placeLastNodeBehind routes the traffic between the last node and the others through a link.
 func placeLastNodeBehind(link *wan.Link, nodes []*proc.Process) error {
 	last := nodes[len(nodes)-1]
 	for _, target := range nodes {
-		addr := net.JoinHostPort(target.Host, strconv.Itoa(target.Peer))
-		relay, err := link.RelayTCP(addr)
+		flags, err := link.RelayNode(target)
 		if err != nil {
 			return err
 		}
 		for _, n := range nodes {
 			if (n == last) != (target == last) {
-				n.Args = append(n.Args, serve.RerouteFlag("tcp", addr, relay))
+				n.Args = append(n.Args, flags...)
 			}
 		}
 	}

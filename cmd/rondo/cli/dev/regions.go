@@ -4,16 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 	"github.com/rondodb/rondo/internal/pacing"
@@ -65,24 +62,13 @@ func parseRegions(items []string) ([]region, error) {
 // it before the nodes are started.
 func routeRegionsThroughLink(nodes []*proc.Process, link *wan.Link) error {
 	for _, target := range nodes {
-		for _, socket := range []struct {
-			network string
-			port    int
-			relay   func(string) (string, error)
-		}{
-			{"tcp", target.Peer, link.RelayTCP},
-			{"tcp", target.Gossip, link.RelayTCP},
-			{"udp", target.Gossip, link.RelayUDP},
-		} {
-			addr := net.JoinHostPort(target.Host, strconv.Itoa(socket.port))
-			relay, err := socket.relay(addr)
-			if err != nil {
-				return err
-			}
-			for _, n := range nodes {
-				if n.Region != target.Region {
-					n.Args = append(n.Args, serve.RerouteFlag(socket.network, addr, relay))
-				}
+		flags, err := link.RelayNode(target)
+		if err != nil {
+			return err
+		}
+		for _, n := range nodes {
+			if n.Region != target.Region {
+				n.Args = append(n.Args, flags...)
 			}
 		}
 	}

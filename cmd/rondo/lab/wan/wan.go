@@ -13,9 +13,11 @@ import (
 	"io"
 	"iter"
 	"net"
+	"strconv"
 	"sync"
 	"time"
 
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
@@ -79,6 +81,28 @@ func (l *Link) restoredChan() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.restored
+}
+
+// RelayNode returns the flags of "rondo serve" with which other nodes reach target across the link.
+func (l *Link) RelayNode(target *proc.Process) ([]string, error) {
+	var flags []string
+	for _, socket := range []struct {
+		network string
+		port    int
+		relay   func(string) (string, error)
+	}{
+		{"tcp", target.Peer, l.RelayTCP},
+		{"tcp", target.Gossip, l.RelayTCP},
+		{"udp", target.Gossip, l.RelayUDP},
+	} {
+		addr := net.JoinHostPort(target.Host, strconv.Itoa(socket.port))
+		relay, err := socket.relay(addr)
+		if err != nil {
+			return nil, err
+		}
+		flags = append(flags, fmt.Sprintf("--dev-reroute=%s/%s=%s", socket.network, addr, relay))
+	}
+	return flags, nil
 }
 
 // RelayTCP returns a loopback address whose connections lead to target across the link.
