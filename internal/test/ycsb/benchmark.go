@@ -76,6 +76,9 @@ func describeSetting(opts options) (setting, error) {
 	if opts.selects(largeParts...) {
 		systems = largeSystems
 	}
+	if opts.selects(partDistance) {
+		systems = distanceSystems
+	}
 	for _, system := range systems {
 		if !isEtcd(system) {
 			if _, err := exec.LookPath(opts.rondoBinary); err != nil {

@@ -52,6 +52,9 @@ type cluster interface {
 	nodes() []node
 	// insertBatch is a batchFunc that writes the records as the binding would.
 	insertBatch(ctx context.Context, records []record) error
+	// sendInTurn performs one of distanceOperations through the node after the one of the previous
+	// turn. A transaction writes all records, and the other operations use the first.
+	sendInTurn(ctx context.Context, turn int, operation string, records []record) error
 	// busiestNode returns the node whose loss disturbs the client most.
 	busiestNode(ctx context.Context) (node, error)
 	// compactions returns how many compactions the nodes have run since they started, without

@@ -68,11 +68,16 @@ func (d driver) insert(ctx context.Context, count int) outcome {
 
 // closedLoop lets each thread start an operation as soon as its previous one has returned.
 func (d driver) closedLoop(ctx context.Context, duration time.Duration) outcome {
+	return d.run(ctx, d.generator.DoTransaction, backToBack(duration))
+}
+
+// backToBack makes an operation due whenever a thread is free, for a duration from now.
+func backToBack(duration time.Duration) schedule {
 	end := time.Now().Add(duration)
-	return d.run(ctx, d.generator.DoTransaction, func() (time.Time, bool) {
+	return func() (time.Time, bool) {
 		now := time.Now()
 		return now, now.Before(end)
-	})
+	}
 }
 
 // openLoop makes operations due at a fixed rate per second, however the database responds. The time

@@ -35,7 +35,7 @@ const (
 // fails.
 type etcdCluster struct {
 	members []*etcdMember
-	admin   *clientv3.Client // asks for the members' status, and loads batches
+	admin   *clientv3.Client // asks for the members' status, and sends encoded records
 	system  string           // for which the cluster was started
 	db      ycsb.DB
 	gateway *gatewayBinding
@@ -66,12 +66,20 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 	if err != nil {
 		return err
 	}
-	var names, clientURLs, peerURLs, initialCluster []string
+	var names, clientURLs, peerURLs, advertisedURLs, initialCluster []string
 	for i := range clusterSize {
 		names = append(names, fmt.Sprintf("n%d", i+1))
 		clientURLs = append(clientURLs, fmt.Sprintf("http://127.0.0.1:%d", ports[2*i]))
-		peerURLs = append(peerURLs, fmt.Sprintf("http://127.0.0.1:%d", ports[2*i+1]))
-		initialCluster = append(initialCluster, names[i]+"="+peerURLs[i])
+		peerAddr := fmt.Sprintf("127.0.0.1:%d", ports[2*i+1])
+		peerURLs = append(peerURLs, "http://"+peerAddr)
+		if opts.link != nil {
+			peerAddr, err = opts.link.RelayTCP(peerAddr)
+			if err != nil {
+				return err
+			}
+		}
+		advertisedURLs = append(advertisedURLs, "http://"+peerAddr)
+		initialCluster = append(initialCluster, names[i]+"="+advertisedURLs[i])
 	}
 	for i, name := range names {
 		member := &etcdMember{
@@ -84,7 +92,7 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 			"--listen-client-urls", clientURLs[i],
 			"--advertise-client-urls", clientURLs[i],
 			"--listen-peer-urls", peerURLs[i],
-			"--initial-advertise-peer-urls", peerURLs[i],
+			"--initial-advertise-peer-urls", advertisedURLs[i],
 			"--initial-cluster", strings.Join(initialCluster, ","),
 			fmt.Sprintf("--quota-backend-bytes=%d", etcdQuota),
 			fmt.Sprintf("--enable-pprof=%t", opts.profileDir != ""),
@@ -187,6 +195,20 @@ func (c *etcdCluster) insertBatch(ctx context.Context, records []record) error {
 		puts = append(puts, clientv3.OpPut(string(etcdKey(bucketName, r.key)), string(r.value)))
 	}
 	_, err := c.admin.Txn(ctx).Then(puts...).Commit()
+	return err
+}
+
+// sendInTurn ignores the turn, because the Go client sends each request to the next member.
+func (c *etcdCluster) sendInTurn(ctx context.Context, _ int, operation string, records []record) (err error) {
+	key := string(etcdKey(bucketName, records[0].key))
+	switch operation {
+	case operationRead:
+		_, err = c.admin.Get(ctx, key)
+	case operationWrite:
+		_, err = c.admin.Put(ctx, key, string(records[0].value))
+	case operationTxn:
+		err = c.insertBatch(ctx, records)
+	}
 	return err
 }
 

@@ -10,6 +10,7 @@
 //
 //   - main.go: flags
 //   - benchmark.go: the rounds with the small data set, and what each measures
+//   - distance.go: latency with a delay between the nodes
 //   - large.go, batches.go, container.go, page_cache.go: the parts with the large data set
 //   - recovery.go, recovery_report.go: ring changes and catching up, under load
 //   - scale_out.go, scale_out_report.go: clusters of several sizes
@@ -34,6 +35,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 )
 
 const usageText = `Compare three nodes of Rondo with three nodes of etcd under YCSB, and print the results.
@@ -72,6 +75,9 @@ Parts with -large-records, which are loaded once:
   small-cache    uniform reads with a cache of 128 MiB
   container      peak memory in containers of 1 GiB, during a backup; needs Docker
 
+A part with a delay between the nodes:
+  distance       latency of reads, writes and transactions at round trips of 2 and 20 ms
+
 Parts that measure only Rondo:
   scale-out      workloads A and C on 3, 6 and 12 nodes with the same CPU limit; needs Docker
   recovery       the time of each of -events under each of -loads, with -large-records
@@ -86,6 +92,7 @@ const (
 	partThroughput = "throughput"
 	partLatency    = "latency"
 	partKill       = "kill"
+	partDistance   = "distance"
 	partLarge      = "large"
 	partTail       = "tail"
 	partSmallCache = "small-cache"
@@ -101,7 +108,7 @@ const (
 var (
 	smallParts = []string{partThroughput, partLatency, partKill}
 	largeParts = []string{partLarge, partTail, partSmallCache, partContainer}
-	allParts   = slices.Concat(smallParts, []string{partScaleOut, partRecovery, partHeavyWriter, partBeyondMemory}, largeParts)
+	allParts   = slices.Concat(smallParts, []string{partDistance, partScaleOut, partRecovery, partHeavyWriter, partBeyondMemory}, largeParts)
 )
 
 // options holds the flags.
@@ -116,6 +123,9 @@ type options struct {
 	duration  time.Duration
 
 	scaleDuration time.Duration
+
+	distanceDuration time.Duration
+	link             *wan.Link // between the nodes; nil = none. The distance part sets it, not a flag.
 
 	largeRecords  int
 	largeRounds   int
@@ -215,6 +225,11 @@ func measure(ctx context.Context, opts options) error {
 			return err
 		}
 	}
+	if opts.selects(partDistance) {
+		if err := measureDistance(ctx, opts, setting, report); err != nil {
+			return fmt.Errorf("part %s: %w", partDistance, err)
+		}
+	}
 	if opts.selects(partScaleOut) {
 		measured, err := measureScaleOut(ctx, opts, setting)
 		if err != nil {
@@ -279,6 +294,7 @@ func parseFlags(args []string) (options, error) {
 	flags.IntVar(&opts.threads, "threads", 64, "client threads; in the scale-out part, for each node")
 	flags.DurationVar(&opts.duration, "duration", 3*time.Second, "how long to measure each workload and each rate")
 	flags.DurationVar(&opts.scaleDuration, "scale-duration", 10*time.Second, "how long to measure each workload in the scale-out part")
+	flags.DurationVar(&opts.distanceDuration, "distance-duration", 7*time.Second, "how long to measure each operation in the distance part")
 	flags.IntVar(&opts.largeRecords, "large-records", 600_000, "records of 1 KB in the large data set")
 	flags.IntVar(&opts.largeRounds, "large-rounds", 2, "how often reads of the large data set are measured")
 	flags.DurationVar(&opts.writeDuration, "write-duration", 25*time.Second, "how long to measure the throughput of workload A with the large data set")
@@ -303,8 +319,8 @@ func parseFlags(args []string) (options, error) {
 		return opts, errors.New("-records and -large-records must be at least 100")
 	case min(opts.duration, opts.writeDuration, opts.tailDuration, opts.awayDuration) < time.Second:
 		return opts, errors.New("-duration, -write-duration, -tail-duration and -away-duration must be at least 1s")
-	case opts.scaleDuration < time.Second:
-		return opts, errors.New("-scale-duration must be at least 1s")
+	case min(opts.scaleDuration, opts.distanceDuration) < time.Second:
+		return opts, errors.New("-scale-duration and -distance-duration must be at least 1s")
 	case opts.uploadDuration < pointSeconds*time.Second:
 		return opts, fmt.Errorf("-upload-duration must be at least %ds", pointSeconds)
 	case opts.save && opts.profileDir != "":
@@ -372,6 +388,8 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 		"shared-bucket":   {partHeavyWriter},
 		"other-rondo":     {partHeavyWriter},
 		"gigabytes":       {partBeyondMemory},
+
+		"distance-duration": {partDistance},
 	}
 	var errs []error
 	flags.Visit(func(f *flag.Flag) {

@@ -28,6 +28,8 @@ type results struct {
 	Latency    *part[latencyRun]    `json:"latency,omitempty"`
 	Kill       *part[killRun]       `json:"kill,omitempty"`
 
+	Distance *part[distanceRun] `json:"distance,omitempty"`
+
 	ScaleOut *part[scaleRun] `json:"scale_out,omitempty"`
 
 	Large      *part[throughputRun] `json:"large,omitempty"`
@@ -62,7 +64,8 @@ func (p *part[Run]) add(run Run) { p.Runs = append(p.Runs, run) }
 type setting struct {
 	Date    string `json:"date"`
 	Go      string `json:"go"`
-	Etcd    string `json:"etcd,omitempty"` // its version
+	Rondo   string `json:"rondo,omitempty"` // its version and commit
+	Etcd    string `json:"etcd,omitempty"`  // its version
 	Cores   int    `json:"cores"`
 	Rounds  int    `json:"rounds"`
 	Records int    `json:"records"`
@@ -158,6 +161,7 @@ func publish(docsDir string, measured results) error {
 	saved.Throughput = cmp.Or(measured.Throughput, saved.Throughput)
 	saved.Latency = cmp.Or(measured.Latency, saved.Latency)
 	saved.Kill = cmp.Or(measured.Kill, saved.Kill)
+	saved.Distance = cmp.Or(measured.Distance, saved.Distance)
 	saved.ScaleOut = cmp.Or(measured.ScaleOut, saved.ScaleOut)
 	saved.Large = cmp.Or(measured.Large, saved.Large)
 	saved.Tail = cmp.Or(measured.Tail, saved.Tail)

@@ -103,6 +103,21 @@ func TestTailRatiosAreRoundedUp(t *testing.T) {
 	checkContains(t, tailTable(tailRuns()), "| Rondo / etcd | | **0.25** | **0.34** | **0.51** | **2.00** | | | |\n")
 }
 
+func distanceRuns() *part[distanceRun] {
+	return &part[distanceRun]{Setting: setting{Rondo: "0.1.0+0123456789ab"}, Runs: []distanceRun{
+		{System: systemLinearizable, RoundTripMillis: 20, Operation: operationTxn, MeanMillis: 150, P90Millis: 170},
+		{System: systemEtcd, RoundTripMillis: 20, Operation: operationTxn, MeanMillis: 35.5, P90Millis: 43},
+	}}
+}
+
+func TestDistanceSection(t *testing.T) {
+	checkContains(t, distanceSection(distanceRuns()),
+		"| 2 ms | Transaction | – | – | – |\n",
+		"| 20 ms | Transaction | – | 150.0 / 170.0 | 35.5 / 43.0 |\n",
+		"Rondo 0.1.0+0123456789ab",
+	)
+}
+
 func TestKillTable(t *testing.T) {
 	runs := []killRun{killWithOutage(systemEtcd, 5), killWithOutage(systemEtcd, 8)}
 	checkContains(t, killTable(runs), "| etcd | The leader | 1,000 | 800 | 1.25, 2 | 64, 64 |\n")
@@ -122,6 +137,7 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		Latency: &part[latencyRun]{Runs: []latencyRun{{runID: runID{systemRondo, 1}, Rate: 1000, OpsPerSecond: 10}}},
 		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},
 
+		Distance: distanceRuns(),
 		ScaleOut: scaleRuns(),
 		Recovery: recoveryRuns(),
 

@@ -59,7 +59,17 @@ func startRondo(ctx context.Context, opts options, dir, system string, layout ke
 		c.plainHTTP.keyPrefix = groupPrefix
 	}
 
-	if err := c.startNodes(ctx); err != nil {
+	var flags []string
+	if opts.link != nil {
+		for _, p := range processes {
+			reroutes, err := opts.link.RelayNode(p)
+			if err != nil {
+				return nil, err
+			}
+			flags = append(flags, reroutes...)
+		}
+	}
+	if err := c.startNodes(ctx, flags...); err != nil {
 		return nil, err
 	}
 	if err := createBucket(ctx, c.db.client, system, layout); err != nil {
@@ -136,6 +146,23 @@ func (c *rondoCluster) insertBatch(ctx context.Context, records []record) error 
 		puts = append(puts, api.Operation{Key: api.Key(c.db.keyPrefix + r.key), Value: value})
 	}
 	return sendBatch(ctx, c.bulk, puts)
+}
+
+func (c *rondoCluster) sendInTurn(ctx context.Context, turn int, operation string, records []record) (err error) {
+	rondo := c.db.client.Prefer(turn)
+	switch operation {
+	case operationRead:
+		_, err = rondo.Get(ctx, bucketName, records[0].key)
+	case operationWrite:
+		_, err = rondo.Put(ctx, bucketName, records[0].key, records[0].value)
+	case operationTxn:
+		var puts []api.TxnOperation
+		for _, r := range records {
+			puts = append(puts, api.TxnOperation{Action: api.TxnPut, Bucket: bucketName, Key: api.Key(r.key), Value: api.Value{Data: r.value}})
+		}
+		_, err = rondo.Commit(ctx, puts)
+	}
+	return err
 }
 
 // readBatch reads the keys of the records from all replicas.

@@ -42,6 +42,9 @@ func (r results) sections() []section {
 	if r.Kill != nil {
 		sections = append(sections, section{partKill, killTable(r.Kill.Runs) + "\n" + r.Kill.Setting.sentence()})
 	}
+	if r.Distance != nil {
+		sections = append(sections, section{partDistance, distanceSection(r.Distance)})
+	}
 	if r.ScaleOut != nil {
 		sections = append(sections, section{partScaleOut, scaleOutSection(r.ScaleOut)})
 	}
