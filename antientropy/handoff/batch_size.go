@@ -17,8 +17,8 @@ type batchSizer struct {
 // batchSize returns the maximum number of objects for the next request.
 func (s *batchSizer) batchSize() int { return cmp.Or(s.size, initialBatchSize) }
 
-// recordSuccess grows the size after a response.
-func (s *batchSizer) recordSuccess() { s.size = min(s.batchSize()+initialBatchSize, maxBatchSize) }
+// recordSuccess doubles the size after a response, because each request costs a round trip.
+func (s *batchSizer) recordSuccess() { s.size = min(2*s.batchSize(), maxBatchSize) }
 
 // recordFailure shrinks the size sharply after a failed request, whatever the cause.
 func (s *batchSizer) recordFailure() { s.size = max(s.batchSize()/8, 1) }
