@@ -17,8 +17,12 @@ import (
 	"github.com/rondodb/rondo/storage"
 )
 
-// maxSingleWrites bounds how many writes of one batch are performed singly at the same time.
-const maxSingleWrites = 64
+// Limits on the writes of batches that are performed singly at the same time. Each takes a few round trips
+// and a worker of its leader, so a batch gets more than its own slots only while few others need them.
+const (
+	maxSingleWrites = 64  // for each batch
+	spareWriteSlots = 128 // in addition, for all batches of a node together
+)
 
 // putBatch performs the writes of a batch. It coordinates those of which this node is an owner
 // together, and forwards the others with one message per owner. Writes that cannot be batched, for
@@ -31,9 +35,14 @@ func (c *Coordinator) putBatch(ctx context.Context, writes []*Write) {
 	slots := make(chan struct{}, maxSingleWrites)
 	putSingly := func(w *Write) {
 		wg.Go(func() {
-			slots <- struct{}{}
+			taken := slots
+			select {
+			case slots <- struct{}{}:
+			case c.spareWrites <- struct{}{}:
+				taken = c.spareWrites
+			}
 			w.setResult(c.put(ctx, w.Key, w.Value, w.Options))
-			<-slots
+			<-taken
 		})
 	}
 
