@@ -3,12 +3,15 @@ package kv
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -29,6 +32,10 @@ const (
 	// maxPendingKeys limits the changed keys that a stream has not yet read. Beyond it, the stream
 	// sends a reset.
 	maxPendingKeys = 20_000
+
+	// watchBatchBytes is the size of the values that a stream aims to read at once. It is far below the
+	// limit of a batch, because a stream holds them until its client has received them.
+	watchBatchBytes = 256 << 10
 
 	// maxClockSkew bounds how far the cluster time differs between nodes. Within it, an owner may
 	// announce the expiry of a value that is still live by this node's clock.
@@ -51,6 +58,7 @@ type watchStream struct {
 	lastHeartbeat  time.Time // when the stream was last caught up, or last repeated its token
 
 	pending   map[string]bool   // keys that have changed, and are still to be read and sent
+	window    budget.Window     // how many of them to read at once
 	retry     pacing.Backoff    // between attempts to read pending keys
 	sentETags map[string]string // by key; suppresses duplicates, since each owner reports a change
 	expiries  map[string]int64  // by key: when to read it again because a value expires, in Unix ns
@@ -149,12 +157,35 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 
 // sendPendingKeys sends each pending key that can be read. It returns false if the stream must end.
 func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
-	for key := range s.pending {
-		err := s.sendKey(ctx, key)
-		if err == nil {
-			delete(s.pending, key)
+	keys := slices.Collect(maps.Keys(s.pending))
+	for len(keys) > 0 {
+		count := min(len(keys), s.window.Next(watchBatchBytes, api.MaxBatch))
+		if !s.sendKeys(ctx, keys[:count]) {
+			return false
 		}
-		if isInvalidRead(err) || s.call.Response.IsBroken() || ctx.Err() != nil {
+		keys = keys[count:]
+	}
+	return true
+}
+
+// sendKeys is sendPendingKeys for keys that are read together.
+func (s *watchStream) sendKeys(ctx context.Context, keys []string) bool {
+	memory := s.call.Memory.NewSibling()
+	defer memory.Release()
+	// A sloppy read could miss the change, and no further notification would correct that.
+	options := quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: &memory}
+	reads, err := s.handlers.readForWatcher(ctx, s.call, keys, options)
+	if err != nil {
+		return !isInvalidRead(err) && ctx.Err() == nil
+	}
+
+	for i, read := range reads {
+		if read.Err == nil {
+			s.window.Observe(vclock.EncodedSize(read.Result.Object))
+			s.sendKey(keys[i], read.Result.Object)
+			delete(s.pending, keys[i])
+		}
+		if isInvalidRead(read.Err) || s.call.Response.IsBroken() || ctx.Err() != nil {
 			return false
 		}
 	}
@@ -168,26 +199,16 @@ func isInvalidRead(err error) bool {
 	return ok && rejection.Code == api.CodeInvalidArgument
 }
 
-// sendKey reads a key and sends it, unless the client already has this state. Its error is that of the
-// read.
-func (s *watchStream) sendKey(ctx context.Context, key string) error {
-	memory := s.call.Memory.NewSibling()
-	defer memory.Release()
-	// A sloppy read could miss the change, and no further notification would correct that.
-	options := quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: &memory}
-	result, err := s.handlers.readForWatcher(ctx, s.call, key, options)
-	if err != nil {
-		return err
-	}
-
-	expiry := unannouncedExpiry(result.Object, s.call.Now())
+// sendKey sends the state of a key, unless the client already has it.
+func (s *watchStream) sendKey(key string, object vclock.Object) {
+	expiry := unannouncedExpiry(object, s.call.Now())
 	if expiry != 0 && len(s.expiries) < maxPendingKeys {
 		s.expiries[key] = expiry
 	}
 
-	etag := etagOf(s.call, key, result.Object)
+	etag := etagOf(s.call, key, object)
 	if s.sentETags[key] == etag {
-		return nil
+		return
 	}
 	if len(s.sentETags) == maxSentETags {
 		clear(s.sentETags)
@@ -196,9 +217,8 @@ func (s *watchStream) sendKey(ctx context.Context, key string) error {
 
 	s.sentSinceToken = true
 	s.beginLine()
-	encodeListEntry(s.call, key, result.Object, noPreview)
+	encodeListEntry(s.call, key, object, noPreview)
 	s.endLine()
-	return nil
 }
 
 // advanceToken records that everything before token has been sent. It sends the token if keys were sent

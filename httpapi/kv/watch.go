@@ -26,6 +26,10 @@ const (
 	// maxWatchReads limits the concurrent reads of all watchers, so that a change with many watchers
 	// does not delay other requests.
 	maxWatchReads = 32
+
+	// maxBatchWeight is the most reads for which a batch counts, so that watchers leave most of the
+	// coordinator's batches to clients.
+	maxBatchWeight = 4
 )
 
 // WatchQuery holds the parameters of a watch stream, apart from Call.Prefix.
@@ -117,10 +121,11 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 	defer timer.Stop()
 	for {
 		watcher.TakeChanges() // the read covers all notifications so far
-		result, err := h.readForWatcher(ctx, c, c.Key, options)
+		reads, err := h.readForWatcher(ctx, c, []string{c.Key}, options)
 		if err != nil {
-			return result, call.StreamError(ctx, err)
+			return quorum.ReadResult{}, call.StreamError(ctx, err)
 		}
+		result := reads[0].Result
 		if !etagMatches(c.Request.Header["If-None-Match"], etagOf(c, c.Key, result.Object)) {
 			return result, nil
 		}
@@ -140,16 +145,28 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 	}
 }
 
-// readForWatcher reads a key, within the limit of maxWatchReads and the call's timeout.
-func (h *Handlers) readForWatcher(ctx context.Context, c *call.Call, key string, options quorum.ReadOptions) (quorum.ReadResult, error) {
+// readForWatcher reads keys, within the limit of maxWatchReads and the call's timeout. If it returns no
+// error, it returns a result or an error for each key. With one key, any error is the function's.
+func (h *Handlers) readForWatcher(ctx context.Context, c *call.Call, keys []string, options quorum.ReadOptions) ([]quorum.Read, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	if err := h.watchReads.Acquire(ctx, c.QuotaAccount().User(), 1); err != nil {
-		return quorum.ReadResult{}, request.LimitError(err)
+	weight := int64(min(len(keys), maxBatchWeight))
+	if err := h.watchReads.Acquire(ctx, c.QuotaAccount().User(), weight); err != nil {
+		return nil, request.LimitError(err)
 	}
-	defer h.watchReads.Release(1)
+	defer h.watchReads.Release(weight)
+
 	c.BucketID, _ = h.config.Buckets.Resolve(c.Bucket) // a watch follows the name if the bucket is dropped
-	return h.config.Coordinator.Get(ctx, ring.NewKey(c.BucketID, key), options)
+	reads := make([]quorum.Read, len(keys))
+	for i, key := range keys {
+		reads[i] = quorum.Read{Key: ring.NewKey(c.BucketID, key), Options: options}
+	}
+	if len(reads) > 1 {
+		return reads, h.config.Coordinator.Batch(ctx, reads, nil, options.Memory)
+	}
+	var err error
+	reads[0].Result, err = h.config.Coordinator.Get(ctx, reads[0].Key, options)
+	return reads, err
 }
 
 // admitWatcher counts the call as a watcher instead of as a request in flight, because it is idle
