@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -98,6 +99,8 @@ type simulation struct {
 	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
 
 	minDistributedSize int // applies to nodes started from now on; 0 = the default
+
+	writeBuffer int // in bytes; 0 = so small that short runs have compactions
 
 	// normalCaches gives no node a tiny cache, whose misses cost a leader a round trip.
 	normalCaches bool
@@ -493,7 +496,7 @@ func (s *simulation) open(h *simHost) error {
 				s.clocks.observe(h, part)
 				switch c := part.(type) {
 				case *storage.Config:
-					c.WriteBuffer = 64 << 10
+					c.WriteBuffer = cmp.Or(s.writeBuffer, 64<<10)
 					c.SlowScan = -1 // no scan is slow in virtual time
 					if seed%2 == 0 && !s.normalCaches {
 						c.CacheBytes = 4 << 10 // so that many keys have only their digest cached

@@ -33,13 +33,14 @@ type simLocation struct {
 	modified map[string]time.Time
 	hook     func(operation string) // runs before each operation, such as "put data"
 	capacity int                    // in bytes; 0 = unlimited
+	latency  time.Duration          // of each operation
 }
 
-// locationLatency is how long each operation of a simLocation takes.
+// locationLatency is how long each operation of a new simLocation takes.
 const locationLatency = 100 * time.Millisecond
 
 func newSimLocation() *simLocation {
-	return &simLocation{files: map[string][]byte{}, modified: map[string]time.Time{}, hook: func(string) {}}
+	return &simLocation{files: map[string][]byte{}, modified: map[string]time.Time{}, hook: func(string) {}, latency: locationLatency}
 }
 
 // begin waits for an operation's turn, and returns with l.mu locked.
@@ -48,7 +49,7 @@ func (l *simLocation) begin(operation string) {
 	hook := l.hook
 	l.mu.Unlock()
 	hook(operation)
-	time.Sleep(locationLatency)
+	time.Sleep(l.latency)
 	l.mu.Lock()
 }
 
