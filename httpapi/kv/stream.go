@@ -176,6 +176,7 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string) bool {
 	options := quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: &memory}
 	reads, err := s.handlers.readForWatcher(ctx, s.call, keys, options)
 	if err != nil {
+		s.window = budget.Window{} // a node that refuses batches may still read single keys
 		return !isInvalidRead(err) && ctx.Err() == nil
 	}
 
