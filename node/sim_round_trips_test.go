@@ -107,6 +107,11 @@ var tripOperations = map[string]func(*tripTest){
 	},
 	"Linearizable get": func(r *tripTest) { r.eachKey(http.MethodGet, "linear", "") },
 	"Linearizable put": func(r *tripTest) { r.eachKey(http.MethodPut, "linear", tripValue) },
+	"Read-only transaction on 2 keys": func(r *tripTest) {
+		r.measure(func() {
+			r.ok("n1", http.MethodPost, "txn", jsonArray(`{"bucket":"linear","get":"k%d"}`, 2))
+		})
+	},
 	"Transaction on 2 keys": func(r *tripTest) {
 		for i := range 8 {
 			r.transact(fmt.Sprint("txn", i, "-"), 2)
@@ -120,14 +125,14 @@ var tripOperations = map[string]func(*tripTest){
 	},
 
 	"Batch of 100 gets":    func(r *tripTest) { r.batchGet("plain") },
-	"Batch of 100 puts":    func(r *tripTest) { r.batch("scratch", tripPut, 100) },
-	"Batch of 100 deletes": func(r *tripTest) { r.batch("scratch", `{"delete":"k%d"}`, 100) },
+	"Batch of 100 puts":    func(r *tripTest) { r.overwrite("scratch", tripPut, 100) },
+	"Batch of 100 deletes": func(r *tripTest) { r.overwrite("scratch", `{"delete":"k%d"}`, 100) },
 	"Batch of 100 patches": func(r *tripTest) {
 		r.fallBehind("merged")
 		r.batch("merged", tripPatch, 100)
 	},
 	"Linearizable batch of 100 gets":   func(r *tripTest) { r.batchGet("linear") },
-	"Linearizable batch of 100 puts":   func(r *tripTest) { r.batch("linear", `{"put":"a%d","value":1}`, 100) },
+	"Linearizable batch of 100 puts":   func(r *tripTest) { r.overwrite("linear", tripPut, 100) },
 	"Linearizable batch of 1,000 puts": func(r *tripTest) { r.batch("linear", `{"put":"b%d","value":1}`, manyKeys) },
 
 	"List 100 keys":                   func(r *tripTest) { r.list("plain", "") },
@@ -136,6 +141,14 @@ var tripOperations = map[string]func(*tripTest){
 	"Linearizable list of 100 values": func(r *tripTest) { r.list("linear", "values=true") },
 	"Index query for 100 values":      func(r *tripTest) { r.list("plain", "values=true&by=kind&is=a") },
 	"Count 1,000 keys":                (*tripTest).count,
+	"Linearizable index query for 100 values": func(r *tripTest) {
+		r.list("linear", "values=true&by=kind&is=a")
+	},
+	"DynamoDB GetItem": func(r *tripTest) { r.eachItem("GetItem", `"ConsistentRead":true,"Key":`) },
+	"DynamoDB PutItem": func(r *tripTest) { r.eachItem("PutItem", `"Item":`) },
+	"DynamoDB UpdateItem": func(r *tripTest) {
+		r.eachItem("UpdateItem", `"UpdateExpression":"ADD n :one","ExpressionAttributeValues":{":one":{"N":"1"}},"Key":`)
+	},
 	"DynamoDB Query of 100 items": func(r *tripTest) {
 		r.readItems("Query", `"KeyConditionExpression":"pk = :p","ExpressionAttributeValues":{":p":{"S":"`+r.collection+`"}}`)
 	},
@@ -193,7 +206,7 @@ func newTripTest(a *apiTest, cluster tripCluster) *tripTest {
 	a.ok("n1", http.MethodPut, "buckets/plain", `{"index":["kind"]}`)
 	a.ok("n1", http.MethodPut, "buckets/merged", `{"backup":false,"resolve":"merge"}`)
 	a.ok("n1", http.MethodPut, "buckets/grouped", `{"backup":false,"group":"/"}`)
-	a.ok("n1", http.MethodPut, "buckets/linear", `{"backup":false,"consistency":"linearizable"}`)
+	a.ok("n1", http.MethodPut, "buckets/linear", `{"backup":false,"consistency":"linearizable","index":["kind"]}`)
 	a.ok("n1", http.MethodPut, "buckets/scratch", `{"backup":false}`)
 	a.onTableOK("n1", "CreateTable", `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"pk","KeyType":"HASH"},{"AttributeName":"sk","KeyType":"RANGE"}],"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"},{"AttributeName":"sk","AttributeType":"S"}]`)
 	a.ok("n1", http.MethodPatch, "buckets/items", `{"backup":false}`)
@@ -312,6 +325,13 @@ func (r *tripTest) batch(bucket, operation string, count int) {
 	r.measure(func() { r.sendBatch(bucket, operation, count) })
 }
 
+// overwrite measures a batch of writes to keys that have values.
+func (r *tripTest) overwrite(bucket, operation string, count int) {
+	r.sendBatch(bucket, tripPut, count)
+	r.fallBehind(bucket)
+	r.batch(bucket, operation, count)
+}
+
 func (r *tripTest) batchGet(bucket string) {
 	r.fallBehind(bucket)
 	r.batch(bucket, `{"get":"k%d"}`, 100)
@@ -327,6 +347,14 @@ func (r *tripTest) count() {
 	r.measure(func() {
 		require.Contains(r.t, r.ok("n1", http.MethodGet, "kv/plain?count=true", "").Body, `"count":1000`)
 	})
+}
+
+// eachItem is eachKey for the table. fields ends with the name of the field that takes the item's key.
+func (r *tripTest) eachItem(operation, fields string) {
+	for i := range 12 {
+		key := fmt.Sprintf(`{"pk":{"S":"p%d"},"sk":{"S":"0"}}`, i)
+		r.measure(func() { r.onTableOK("n1", operation, fields+key) })
+	}
 }
 
 func (r *tripTest) putItems(count int, request string) {

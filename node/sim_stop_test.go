@@ -66,20 +66,29 @@ func TestGracefulStopOfDistantNodeFailsNoRequest(t *testing.T) {
 				var stopped atomic.Bool
 				var keys atomic.Int64
 				var clients sync.WaitGroup
+				send := func(through, method, path, body string) {
+					withKey := strings.NewReplacer("KEY", fmt.Sprint("k", keys.Add(1))).Replace
+					got := a.call(through, method, withKey(path), withKey(body))
+					assert.Equal(t, "200", got.summary(), "%s %s through %s: %s", method, path, through, got.Detail)
+					assert.NotContains(t, got.Body, `"code"`, "an operation of a batch has failed")
+				}
 				for _, through := range a.s.hosts[1:] {
 					for _, r := range requestsDuringStop {
 						clients.Go(func() {
 							for !stopped.Load() {
 								time.Sleep(rand.N(100 * time.Millisecond))
-								withKey := strings.NewReplacer("KEY", fmt.Sprint("k", keys.Add(1))).Replace
-								got := a.call(through.name, r.method, withKey(r.path), withKey(r.body))
-								assert.Equal(t, "200", got.summary(), "%s %s: %s", r.method, r.path, got.Detail)
-								assert.NotContains(t, got.Body, `"code"`, "an operation of a batch has failed")
+								send(through.name, r.method, r.path, r.body)
 							}
 						})
 					}
 				}
 				time.Sleep(time.Second)
+
+				// These are in flight on the node itself when it begins to stop.
+				for _, r := range requestsDuringStop {
+					clients.Go(func() { send("n1", r.method, r.path, r.body) })
+				}
+				time.Sleep(distantRoundTrip / 2)
 				a.s.drain(a.s.hosts[0])
 				time.Sleep(500 * time.Millisecond)
 				stopped.Store(true)
@@ -99,9 +108,9 @@ func TestStopWaitsForPeersToConfirm(t *testing.T) {
 		want      time.Duration
 	}{
 		"informed peers":   {true, noFault, 2 * distantRoundTrip},
-		"uninformed peers": {false, noFault, moveOnTimeout},
+		"uninformed peers": {false, noFault, confirmTimeout},
 		"killed peer":      {true, kill, 2 * distantRoundTrip},
-		"hung peer":        {true, (*simulation).pause, moveOnTimeout},
+		"hung peer":        {true, (*simulation).pause, confirmTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
@@ -118,7 +127,7 @@ func TestStopWaitsForPeersToConfirm(t *testing.T) {
 				c.fault(a.s, a.s.hosts[1])
 
 				began := time.Now()
-				n1.running().awaitPeersMovedOn(t.Context())
+				n1.running().awaitDepartureConfirmed(t.Context())
 				assert.InDelta(t, c.want.Seconds(), time.Since(began).Seconds(), 0.05)
 			})
 		})
