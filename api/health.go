@@ -59,7 +59,7 @@ const (
 	CauseDiskFull         = "disk_full"          // its free space is below the reserve
 	CauseDiskStalled      = "disk_stalled"       // its disk does not respond
 	CauseIsolated         = "isolated"           // it reaches too few members of its region
-	CauseLinkUnchecked    = "link_unchecked"     // a peer has not checked the MTU of the link to it yet
+	CauseLinkUnchecked    = "link_unchecked"     // a peer has not checked the MTU of the link to it yet, or not in time for safe-to-stop
 	CauseNotMember        = "not_member"         // it is joining, or outside the ring
 	CauseOutOfService     = "out_of_service"     // it refuses requests for another reason, such as being fenced
 	CauseLargePacketsLost = "large_packets_lost" // only small packets reach it, or leave it

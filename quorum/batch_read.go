@@ -34,7 +34,7 @@ const (
 	maxUnresolvedBytes = 2 * api.MaxBatchBytes
 )
 
-// getBatch performs the reads of a client's batch, and reports them to the observer.
+// getBatch performs reads within the size limit of a batch, and reports them to the observer.
 func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budget.Share) {
 	c.readAll(ctx, reads, api.MaxBatchBytes, memory)
 	for _, r := range reads {
@@ -44,7 +44,7 @@ func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budge
 }
 
 // readAll performs reads, each with the guarantees of Get. It first asks each node for all its keys
-// at once. It repeats the reads that this does not complete singly, so that they can wait, hedge or
+// at once. Reads that this does not complete are repeated singly, so that they can wait, hedge or
 // ask a leader. Once the results have maxBytes, further reads fail with api.CodeTooLarge.
 func (c *Coordinator) readAll(ctx context.Context, reads []*Read, maxBytes int, memory *budget.Share) {
 	limit := &responseLimit{memory: memory, maxBytes: int64(maxBytes)}
@@ -140,7 +140,7 @@ type batchedRead struct {
 
 // tryBatchedReads asks a quorum for each key, with one message per node. It calls succeed for the
 // reads that it completes, and returns the others in their order. memory is charged for the objects
-// that it keeps between rounds.
+// that it keeps between rounds. Unless the reads are for writes, calls of succeed may overlap.
 //
 // A few keys usually differ because they are being written, and are better left to single reads, which
 // share their repairs. If many are left, a replica is down or behind. Further rounds then replace it or
@@ -163,13 +163,13 @@ func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, memory
 			if a.needsRepair() {
 				return false
 			}
-			result, ok := a.result(ctx)
+			result, ok := a.repairAndFinish(ctx)
 			if ok {
 				complete(a, result)
 			}
 			return ok || a.item.size >= replica.LargeObject
 		})
-		if !canContinueBatched(attempts, &held) {
+		if !reserveNextRound(attempts, &held) {
 			attempts = nil
 		}
 	}
@@ -224,9 +224,9 @@ func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead)
 	return true
 }
 
-// canContinueBatched reports whether the attempts that a round has left should go on together, and
+// reserveNextRound reports whether the attempts that a round has left should go on together, and
 // charges their objects to memory. Reads for writes do not, because their writes are then performed singly.
-func canContinueBatched(attempts []*batchedRead, memory *budget.Share) bool {
+func reserveNextRound(attempts []*batchedRead, memory *budget.Share) bool {
 	if len(attempts) <= maxSingleReads || attempts[0].options.forWrite {
 		return false
 	}
@@ -247,7 +247,7 @@ func repairBatchedReads(ctx context.Context, attempts []*batchedRead, complete f
 			break
 		}
 		repairs.Go(func() error {
-			if result, ok := a.result(ctx); ok {
+			if result, ok := a.repairAndFinish(ctx); ok {
 				complete(a, result)
 			}
 			return nil
@@ -262,9 +262,9 @@ func (a *batchedRead) needsRepair() bool {
 	return needsSync || !a.tally.ReplicasAgree()
 }
 
-// result returns the result of the read if the objects of a quorum are known, and Get would return what
+// repairAndFinish returns the result of the read if the objects of a quorum are known, and Get would return what
 // they merge to. If needsRepair is true, it first waits for that repair.
-func (a *batchedRead) result(ctx context.Context) (ReadResult, bool) {
+func (a *batchedRead) repairAndFinish(ctx context.Context) (ReadResult, bool) {
 	if a.tally.Verdict() != tally.Won {
 		return ReadResult{}, false
 	}

@@ -193,7 +193,8 @@ type pager struct {
 	position  replica.Position // all entries up to and including this position are decided
 	exhausted bool             // there are no entries after position
 	page      ListPage
-	window    budget.Window // how many keys to read at once
+
+	readWindow budget.Window // how many keys to read at once
 
 	segmentEnd int // with ListOptions.Segments, the first partition after the segment
 }
@@ -218,7 +219,7 @@ func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *req
 	}
 
 	p := &pager{c: c, bucket: bucket, options: options}
-	p.window = budget.NewWindow(p.maxBytes() / assumedObjectSize)
+	p.readWindow = budget.NewWindow(p.maxBytes() / assumedObjectSize)
 	start, cursorValid := decodeCursor(bucket, options.cursorScope(), options.Cursor, layout.Partitions())
 	settings := c.config.Buckets.Get(bucket)
 	var err *request.Error

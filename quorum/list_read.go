@@ -28,7 +28,7 @@ func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *req
 	if len(reads) == 0 {
 		return 0, nil
 	}
-	reads = reads[:p.window.Next(p.maxBytes()-p.page.Size, len(reads))]
+	reads = reads[:p.readWindow.Next(p.maxBytes()-p.page.Size, len(reads))]
 	maxBytes := p.maxBytes()
 	for _, read := range reads {
 		maxBytes += read.size // the caller has chosen these to fit, except for the last
@@ -44,10 +44,10 @@ func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *req
 	}
 	isOutOfRoom := err != nil && (err.Code == api.CodeTooLarge || err.Code == api.CodeOverloaded)
 	if isOutOfRoom {
-		p.window = budget.Window{}
+		p.readWindow = budget.Window{}
 	}
 	for _, read := range reads[:done] {
-		p.window.Observe(vclock.EncodedSize(read.Result.Object))
+		p.readWindow.Observe(vclock.EncodedSize(read.Result.Object))
 	}
 
 	switch {

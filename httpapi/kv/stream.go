@@ -168,7 +168,8 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	return true
 }
 
-// sendKeys is sendPendingKeys for keys that are read together.
+// sendKeys reads keys in one batch, and sends those that it could read. It returns false if the stream
+// must end.
 func (s *watchStream) sendKeys(ctx context.Context, keys []string) bool {
 	memory := s.call.Memory.NewSibling()
 	defer memory.Release()

@@ -146,7 +146,7 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 }
 
 // readForWatcher reads keys, within the limit of maxWatchReads and the call's timeout. If it returns no
-// error, it returns a result or an error for each key. With one key, any error is the function's.
+// error, each read has a result or its own error. The error of a single key is returned directly.
 func (h *Handlers) readForWatcher(ctx context.Context, c *call.Call, keys []string, options quorum.ReadOptions) ([]quorum.Read, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

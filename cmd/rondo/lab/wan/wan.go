@@ -83,7 +83,8 @@ func (l *Link) restoredChan() <-chan struct{} {
 	return l.restored
 }
 
-// RelayNode returns the flags of "rondo serve" with which other nodes reach target across the link.
+// RelayNode returns the flags of "rondo serve" with which other nodes reach target across the link. Package
+// serve parses them; see its rerouteFlag.
 func (l *Link) RelayNode(target *proc.Process) ([]string, error) {
 	var flags []string
 	for _, socket := range []struct {
