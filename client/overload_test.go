@@ -322,3 +322,13 @@ func TestUpdateReadsAgainAfterOverload(t *testing.T) {
 		assert.Equal(t, refusals+1, merges)
 	})
 }
+
+func TestUpdateReportsCancellationAfterARefusedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, atFirst(1, respond(200, `{"context":"vclock"}`), overloaded))
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second/2, cancel)
+		_, err := c.Update(ctx, "b", "k", func([]api.Value) ([]byte, error) { return nil, nil })
+		assert.ErrorIs(t, err, context.Canceled)
+	})
+}

@@ -52,6 +52,7 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 			}
 		}
 		if !waitToRetry(ctx, c.call.deadline, try, e) {
+			e.Err = cmp.Or(e.Err, context.Cause(ctx))
 			return nil, err
 		}
 	}

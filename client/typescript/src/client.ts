@@ -2,7 +2,7 @@ import { type BatchResult, MAX_BATCH, runBatch } from "./batch.js";
 import { type BucketSettings, configureBucket, deletePrefix, dropBucket } from "./buckets.js";
 import { escapeKey, keyText, prefixQuery, targetOf } from "./encoding.js";
 import { type Entry, EXISTS, type Key, NO_CONTEXT, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
-import { asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
+import { aborted, asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
 import { patchExisting, sendOnce } from "./idempotency.js";
 import { type Call, noteProgress } from "./limiter.js";
 import { countKeys, listEntries, type Listing, listKeys, listPage, type Page, rangeQuery } from "./list.js";
@@ -152,7 +152,7 @@ export class Client {
         const isRetryable = result.temporary || result.code === "too_many_siblings";
         if (!isRetryable || failures === MAX_TRIES) throw result;
       }
-      if (!(await waitToRetry(tries, result, call))) throw result;
+      if (!(await waitToRetry(tries, result, call))) throw call.signal?.aborted ? aborted(call.signal) : result;
     }
   }
 
