@@ -104,6 +104,21 @@ func TestNoYesFromAnOldCheckOfTheMTU(t *testing.T) {
 	})
 }
 
+// A node of an earlier build gives up on a response that has waited for a check of such a link.
+func TestSafeToStopUsesRecentChecksAtOnce(t *testing.T) {
+	const roundTrip = 300 * time.Millisecond
+	withAPI(t, quietCluster, func(t *testing.T, a *apiTest) {
+		a.s.breakLinks(0, func(_, _ string, r *memnet.Rule) { r.Delay += roundTrip / 2 })
+		n1 := a.s.hosts[0].running()
+		n1.checkImpairments(t.Context())
+		time.Sleep(4 * roundTrip) // the next check is due
+
+		began := time.Now()
+		assert.Empty(t, n1.checkImpairments(t.Context()))
+		assert.Zero(t, time.Since(began))
+	})
+}
+
 func TestSafeToStopWaitsForChecksOfDistantLinks(t *testing.T) {
 	withAPI(t, quietCluster, func(_ *testing.T, a *apiTest) {
 		a.s.breakLinks(0, func(_, _ string, r *memnet.Rule) { r.Delay += 150 * time.Millisecond })
