@@ -26,7 +26,8 @@ const (
 	// maxSingleReads bounds how many reads of one batch are performed singly at the same time.
 	maxSingleReads = 16
 
-	// maxBatchRepairs bounds how many keys of one batch are repaired at the same time.
+	// maxBatchRepairs bounds how many keys all batches of a node repair at the same time. It leaves most of
+	// the requests that may be in flight to a peer to other clients.
 	maxBatchRepairs = 256
 
 	// maxUnresolvedBytes is the size of the objects above which batched reads begin no further round.
@@ -136,6 +137,9 @@ func responseFullError() *request.Error {
 type batchedRead struct {
 	readAttempt
 	item *Read
+
+	// isTooLarge means that a replica has left the object out of its response because of its size.
+	isTooLarge bool
 }
 
 // tryBatchedReads asks a quorum for each key, with one message per node. It calls succeed for the
@@ -161,19 +165,19 @@ func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, memory
 	for c.runReadRound(ctx, attempts) {
 		attempts = slices.DeleteFunc(attempts, func(a *batchedRead) bool {
 			if a.needsRepair() {
-				return false
+				return a.isTooLarge
 			}
 			result, ok := a.repairAndFinish(ctx)
 			if ok {
 				complete(a, result)
 			}
-			return ok || a.item.size >= replica.LargeObject
+			return ok || a.isTooLarge
 		})
 		if !reserveNextRound(attempts, &held) {
 			attempts = nil
 		}
 	}
-	repairBatchedReads(ctx, attempts, complete)
+	c.repairBatchedReads(ctx, attempts, complete)
 	return slices.DeleteFunc(slices.Clone(reads), func(r *Read) bool { return r.batched })
 }
 
@@ -191,7 +195,7 @@ func (c *Coordinator) newBatchedReads(ctx context.Context, reads []*Read) (attem
 		a := &batchedRead{item: r, readAttempt: c.newReadAttempt(&t, r.Options)}
 		a.start = now
 		a.options.Memory = nil
-		a.ranking = c.rankForRead(&a.target, now, a.op)
+		a.ranking = c.rankForRead(&a.target, now, "read_batch") // the latency of single reads may be out of date
 		if t.need.Shortfall(a.ranking.usableSet) == 0 {
 			attempts = append(attempts, a)
 		}
@@ -239,21 +243,20 @@ func reserveNextRound(attempts []*batchedRead, memory *budget.Share) bool {
 
 // repairBatchedReads repairs the stale replicas of the attempts that have a quorum, and calls complete,
 // from several goroutines, for those that succeed.
-func repairBatchedReads(ctx context.Context, attempts []*batchedRead, complete func(*batchedRead, ReadResult)) {
-	var repairs errgroup.Group
-	repairs.SetLimit(maxBatchRepairs)
+func (c *Coordinator) repairBatchedReads(ctx context.Context, attempts []*batchedRead, complete func(*batchedRead, ReadResult)) {
+	var repairs sync.WaitGroup
+	defer repairs.Wait()
 	for _, a := range attempts {
-		if ctx.Err() != nil {
-			break
+		if c.batchRepairs.Acquire(ctx, 1) != nil {
+			return
 		}
-		repairs.Go(func() error {
+		repairs.Go(func() {
+			defer c.batchRepairs.Release(1)
 			if result, ok := a.repairAndFinish(ctx); ok {
 				complete(a, result)
 			}
-			return nil
 		})
 	}
-	_ = repairs.Wait() // a read that fails here is repeated singly
 }
 
 // needsRepair reports whether the replicas that have responded differ, or have yet to sync the object.
@@ -323,13 +326,15 @@ func (r readBatchReply) record() {
 			reply.full = r.results[i].HasObject
 			reply.err = r.results[i].Err
 			a.item.size = max(a.item.size, r.results[i].Size)
+			isLeftOut := r.batch.request.Keys[i].WithObject && reply.err == nil && !reply.full
+			a.isTooLarge = a.isTooLarge || isLeftOut || r.results[i].Size > 0
 		}
 		a.recordReply(reply)
 	}
 }
 
 // sendReadBatches sends the messages, and records the replies that arrive in time. A node that
-// is slow counts as failed for these reads.
+// is slow counts as failed for these reads, if they can do without it or half of the time has passed.
 func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch) {
 	start := time.Now()
 	var maxWait time.Duration
@@ -357,21 +362,48 @@ func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch)
 
 	timer := c.startTimer(maxWait)
 	defer c.stopTimer(timer)
+	defer func() {
+		for batch := range open {
+			readBatchReply{batch: batch, err: context.DeadlineExceeded, took: time.Since(start)}.record()
+		}
+	}()
+	isOverdue := false
 	for len(open) > 0 {
+		if isOverdue && canDoWithout(open) {
+			return
+		}
 		select {
 		case reply := <-replies:
 			delete(open, reply.batch)
 			reply.record()
 		case <-timer.C:
+			if isOverdue {
+				return
+			}
+			isOverdue = true
 			for batch := range open {
 				c.health.Of(batch.to).RecordSlow(time.Now(), "read", maxWait)
-				readBatchReply{batch: batch, err: context.DeadlineExceeded, took: maxWait}.record()
 			}
-			return
+			timer.Reset(time.Until(halfway(start, callCtx.at)))
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// canDoWithout reports whether giving up on overdue messages is likely to save time: their reads have other
+// replicas to ask, or are few. Otherwise each key would be requested again from the same nodes.
+func canDoWithout(overdue map[*readBatch]bool) bool {
+	stranded := 0
+	for batch := range overdue {
+		for _, a := range batch.reads {
+			others := a.ranking.usableSet &^ (a.tally.Failed | a.tally.InFlight())
+			if !a.target.sloppy && a.target.need.Shortfall(others) != 0 {
+				stranded++
+			}
+		}
+	}
+	return stranded <= maxSingleReads
 }
 
 // callReadBatch sends one message, or reads from the local replica. It returns one result per key.

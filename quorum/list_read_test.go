@@ -3,6 +3,7 @@ package quorum
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -177,5 +178,74 @@ func TestPageProgressesIfLaterKeysTakeTheRoom(t *testing.T) {
 		page, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Values: true, Limit: 10, MaxBytes: 4 * assumedObjectSize})
 		require.NoError(t, err)
 		assert.Equal(t, []string{"a", "b", "c"}, page.Keys)
+	})
+}
+
+// newClusterOfOrders returns three nodes that have the same small values.
+func newClusterOfOrders(t *testing.T, keys int) *cluster {
+	c := orders(t, 3, indexed)
+	for i := range keys {
+		storeOrder(t, fmt.Sprint(i), paddedOrder(vclock.Object{}, ""), c.node(1), c.node(2), c.node(3))
+	}
+	return c
+}
+
+func TestBatchesAvoidASlowReplica(t *testing.T) {
+	const slowness = 200 * time.Millisecond // too little for a batch to give up
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOfOrders(t, 100)
+		defer c.close()
+		c.setFates(func(_, to ring.NodeID, _ string) fate {
+			if to == c.ids[1] {
+				return fate{delay: slowness}
+			}
+			return fate{delay: time.Millisecond}
+		})
+
+		start := time.Now()
+		for range 10 {
+			_, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{Values: true, Limit: 100})
+			require.NoError(t, err)
+		}
+		assert.Less(t, time.Since(start), 3*slowness)
+	})
+}
+
+// As on a thin link, every batch is overdue. Reading the keys singly would take even longer.
+func TestPageWaitsForReplicasThatItCannotReplace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOfOrders(t, 100)
+		defer c.close()
+		c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{delay: 500 * time.Millisecond} })
+
+		page, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{Values: true, Limit: 100})
+		require.NoError(t, err)
+		assert.Len(t, page.Keys, 100)
+		assert.Zero(t, c.sent("read"), "single reads")
+	})
+}
+
+func TestBatchesShareTheLimitOnRepairs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		c.setFates(func(_, _ ring.NodeID, class string) fate {
+			if class == "write" {
+				return fate{delay: 50 * time.Millisecond}
+			}
+			return fate{}
+		})
+		var batches sync.WaitGroup
+		for batch := range 3 {
+			reads := make([]Read, maxBatchRepairs/2)
+			for i := range reads {
+				reads[i].Key = ring.NewKey("b", fmt.Sprint(batch, "-", i))
+				mustMerge(t, c.node(1), reads[i].Key, sample("a"))
+			}
+			batches.Go(func() { assert.NoError(t, c.node(1).coordinator.Batch(t.Context(), reads, nil, nil)) })
+		}
+		synctest.Wait()
+		assert.Equal(t, maxBatchRepairs, c.sent("write"), "repairs in flight")
+		batches.Wait()
 	})
 }
