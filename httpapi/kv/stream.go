@@ -58,7 +58,6 @@ type watchStream struct {
 	lastHeartbeat  time.Time // when the stream was last caught up, or last repeated its token
 
 	pending   map[string]bool   // keys that have changed, and are still to be read and sent
-	window    budget.Window     // how many of them to read at once
 	retry     pacing.Backoff    // between attempts to read pending keys
 	sentETags map[string]string // by key; suppresses duplicates, since each owner reports a change
 	expiries  map[string]int64  // by key: when to read it again because a value expires, in Unix ns
@@ -158,40 +157,46 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 // sendPendingKeys sends each pending key that can be read. It returns false if the stream must end.
 func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	keys := slices.Collect(maps.Keys(s.pending))
+	var window budget.Window
+	maxBatch := api.MaxBatch
 	for len(keys) > 0 {
-		count := min(len(keys), s.window.Next(watchBatchBytes, api.MaxBatch))
-		if !s.sendKeys(ctx, keys[:count]) {
+		count := min(len(keys), window.Next(watchBatchBytes, maxBatch))
+		err := s.sendKeys(ctx, keys[:count], &window)
+		if isInvalidRead(err) || s.call.Response.IsBroken() || ctx.Err() != nil {
 			return false
+		}
+		if err != nil && count > 1 {
+			maxBatch = 1 // a node that refuses batches may still read single keys
+			continue
 		}
 		keys = keys[count:]
 	}
 	return true
 }
 
-// sendKeys reads keys in one batch, and sends those that it could read. It returns false if the stream
-// must end.
-func (s *watchStream) sendKeys(ctx context.Context, keys []string) bool {
+// sendKeys reads keys in one batch, sends those that it could read, and reports their sizes to window. It
+// returns an error if the whole batch has failed, or if a read is invalid.
+func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budget.Window) error {
 	memory := s.call.Memory.NewSibling()
 	defer memory.Release()
 	// A sloppy read could miss the change, and no further notification would correct that.
 	options := quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: &memory}
 	reads, err := s.handlers.readForWatcher(ctx, s.call, keys, options)
 	if err != nil {
-		s.window = budget.Window{} // a node that refuses batches may still read single keys
-		return !isInvalidRead(err) && ctx.Err() == nil
+		return err
 	}
 
 	for i, read := range reads {
 		if read.Err == nil {
-			s.window.Observe(vclock.EncodedSize(read.Result.Object))
+			window.Observe(vclock.EncodedSize(read.Result.Object))
 			s.sendKey(keys[i], read.Result.Object)
 			delete(s.pending, keys[i])
 		}
 		if isInvalidRead(read.Err) || s.call.Response.IsBroken() || ctx.Err() != nil {
-			return false
+			return read.Err
 		}
 	}
-	return true
+	return nil
 }
 
 // isInvalidRead reports whether retrying a read cannot help, because the bucket has become one that
