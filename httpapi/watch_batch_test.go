@@ -19,9 +19,10 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 )
 
-// partialBatches fails the last read of every batch.
+// partialBatches fails the last read of every batch, or refuses it as a whole.
 type partialBatches struct {
 	*replica
+	refuses bool
 	largest atomic.Int64 // number of reads in a batch
 }
 
@@ -30,13 +31,19 @@ func (p *partialBatches) Batch(ctx context.Context, reads []quorum.Read, writes 
 		reads[len(reads)-1].Err = request.MemoryError()
 		p.largest.Store(max(p.largest.Load(), int64(len(reads))))
 	}
+	if p.refuses {
+		return request.MemoryError()
+	}
 	return p.replica.Batch(ctx, reads, writes, memory)
 }
 
 func TestWatchReadsBurstInBatches(t *testing.T) {
 	const keys = 20
-	for valueSize, isLarge := range map[int]bool{10: false, 100 << 10: true} {
-		cluster := &partialBatches{replica: newReplica(t)}
+	for _, test := range []struct {
+		valueSize        int
+		isLarge, refuses bool
+	}{{valueSize: 10}, {valueSize: 10, refuses: true}, {valueSize: 100 << 10, isLarge: true}} {
+		cluster := &partialBatches{replica: newReplica(t), refuses: test.refuses}
 		inBubble(t, cluster.replica, func(c *Config) { c.Coordinator = cluster }, func(t *testing.T, p *pipes, _ *Server) {
 			conn := p.hold(rawRequest("", "GET /v1/watch/b?wait=1m", ""))
 			defer conn.Close()
@@ -47,7 +54,7 @@ func TestWatchReadsBurstInBatches(t *testing.T) {
 			require.True(t, lines.Scan(), "the initial reset")
 
 			for i := range keys {
-				written, _, err := p.ask(http.MethodPut, fmt.Sprint("/v1/kv/b/k", i), strings.Repeat("x", valueSize))
+				written, _, err := p.ask(http.MethodPut, fmt.Sprint("/v1/kv/b/k", i), strings.Repeat("x", test.valueSize))
 				require.NoError(t, err)
 				require.Equal(t, http.StatusOK, written.StatusCode)
 			}
@@ -59,8 +66,8 @@ func TestWatchReadsBurstInBatches(t *testing.T) {
 					delivered[event.Key] = true
 				}
 			}
-			assert.Len(t, delivered, keys, "values of %d bytes", valueSize)
-			if isLarge {
+			assert.Len(t, delivered, keys, "values of %d bytes", test.valueSize)
+			if test.isLarge {
 				assert.LessOrEqual(t, cluster.largest.Load(), int64(2), "large values in a batch")
 			} else {
 				assert.Greater(t, cluster.largest.Load(), int64(2), "small values in a batch")

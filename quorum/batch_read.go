@@ -244,10 +244,16 @@ func reserveNextRound(attempts []*batchedRead, memory *budget.Share) bool {
 // repairBatchedReads repairs the stale replicas of the attempts that have a quorum, and calls complete,
 // from several goroutines, for those that succeed.
 func (c *Coordinator) repairBatchedReads(ctx context.Context, attempts []*batchedRead, complete func(*batchedRead, ReadResult)) {
+	if len(attempts) == 0 {
+		return
+	}
+	// Other batches may hold the slots until their deadlines, so leave time to read the keys singly.
+	waitCtx, cancel := withHalfDeadline(ctx)
+	defer cancel()
 	var repairs sync.WaitGroup
 	defer repairs.Wait()
 	for _, a := range attempts {
-		if c.batchRepairs.Acquire(ctx, 1) != nil {
+		if c.batchRepairs.Acquire(waitCtx, 1) != nil {
 			return
 		}
 		repairs.Go(func() {

@@ -37,6 +37,9 @@ const (
 	// limit of a batch, because a stream holds them until its client has received them.
 	watchBatchBytes = 256 << 10
 
+	// maxSinglesAfterRefusal is how many keys a stream reads one by one before it tries another batch.
+	maxSinglesAfterRefusal = 16
+
 	// maxClockSkew bounds how far the cluster time differs between nodes. Within it, an owner may
 	// announce the expiry of a value that is still live by this node's clock.
 	maxClockSkew = 5 * time.Second
@@ -158,15 +161,19 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	keys := slices.Collect(maps.Keys(s.pending))
 	var window budget.Window
-	maxBatch := api.MaxBatch
+	singles := 0 // how many of the next keys to read one by one
 	for len(keys) > 0 {
-		count := min(len(keys), window.Next(watchBatchBytes, maxBatch))
+		count := min(len(keys), window.Next(watchBatchBytes, api.MaxBatch))
+		if singles > 0 {
+			singles--
+			count = 1
+		}
 		err := s.sendKeys(ctx, keys[:count], &window)
 		if isInvalidRead(err) || s.call.Response.IsBroken() || ctx.Err() != nil {
 			return false
 		}
 		if err != nil && count > 1 {
-			maxBatch = 1 // a node that refuses batches may still read single keys
+			singles = min(count, maxSinglesAfterRefusal) // a node that refuses batches may still read single keys
 			continue
 		}
 		keys = keys[count:]
