@@ -105,12 +105,13 @@ func TestStopWaitsForPeersToConfirm(t *testing.T) {
 	for name, c := range map[string]struct {
 		peersKnow bool
 		fault     func(s *simulation, peer *simHost)
-		want      time.Duration
+		least     time.Duration
+		most      time.Duration
 	}{
-		"informed peers":   {true, noFault, 2 * distantRoundTrip},
-		"uninformed peers": {false, noFault, confirmTimeout},
-		"killed peer":      {true, kill, 2 * distantRoundTrip},
-		"hung peer":        {true, (*simulation).pause, confirmTimeout},
+		"informed peers":   {true, noFault, 2 * distantRoundTrip, 2 * distantRoundTrip},
+		"uninformed peers": {false, noFault, confirmTimeout, confirmTimeout},
+		"killed peer":      {true, kill, 2 * distantRoundTrip, 2 * distantRoundTrip},
+		"hung peer":        {true, (*simulation).pause, 0, confirmTimeout}, // a ping may time out earlier
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
@@ -128,7 +129,8 @@ func TestStopWaitsForPeersToConfirm(t *testing.T) {
 
 				began := time.Now()
 				n1.running().awaitDepartureConfirmed(t.Context())
-				assert.InDelta(t, c.want.Seconds(), time.Since(began).Seconds(), 0.05)
+				const margin = 50 * time.Millisecond
+				assert.WithinRange(t, time.Now(), began.Add(c.least-margin), began.Add(c.most+margin))
 			})
 		})
 	}
