@@ -259,12 +259,16 @@ func TestPageReadsOnlyTheValuesThatFit(t *testing.T) {
 		for i := range 10 * maxSingleReads {
 			mustWrite(t, c.node(1), ring.NewKey("b", fmt.Sprint(i)), text(strings.Repeat("x", size)), WriteOptions{W: request.All})
 		}
+		store := c.node(1).store
+		store.set(func() { store.cold = true })
 		for _, fitting := range []int{1, 6} {
+			store.gets.Store(0)
 			memory := budget.New("test", 100*size).NewShare()
 			page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 100, Values: true, MaxBytes: fitting * size, Memory: &memory})
 			require.NoError(t, err)
 			assert.Len(t, page.Keys, fitting)
 			assert.Less(t, memory.Taken, int64(2*fitting*size))
+			assert.LessOrEqual(t, store.gets.Load(), int64(2*fitting), "objects read from disk")
 		}
 	})
 }
