@@ -332,3 +332,11 @@ func TestUpdateReportsCancellationAfterARefusedWrite(t *testing.T) {
 		assert.ErrorIs(t, err, context.Canceled)
 	})
 }
+
+func TestOverloadLeavesTheTriesForOtherFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, atFirst(maxTries, overloaded, atFirst(1, respond(503, problemNotApplied), success)))
+		c.timeout = time.Minute
+		assert.NoError(t, put(t.Context(), c.With(Options{Once: true})))
+	})
+}
