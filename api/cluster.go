@@ -168,6 +168,10 @@ type Node struct {
 	Repair     Repair            `json:"repair"`
 	Disk       Disk              `json:"disk"`
 	Tombstones TombstonesSummary `json:"tombstones"`
+	// OversizedKeys lists up to 20 keys for each index and 200 in total, as found within the last 5 seconds.
+	// It omits those that the user may not read.
+	OversizedKeys []OversizedKey `json:"oversized_keys,omitempty"`
+
 	// LargeGroups lists oversized key groups, as counted within the last hour.
 	LargeGroups []LargeGroup  `json:"large_groups,omitempty"`
 	Indexes     []IndexBuild  `json:"indexes,omitempty"` // indexes being built
@@ -185,6 +189,13 @@ type Peer struct {
 	// RoundTripMS is the latency of the latest gossip probe. It is 0 unless the peer is alive and has
 	// acknowledged one.
 	RoundTripMS float64 `json:"round_trip_ms,omitempty"`
+}
+
+// OversizedKey is a key that exceeds the limit on its entries in an index.
+type OversizedKey struct {
+	Bucket string `json:"bucket"`
+	Index  string `json:"index"`
+	Key    Key    `json:"key"`
 }
 
 // LargeGroup is a key group that is too large for a single partition.

@@ -363,8 +363,8 @@ func (f *replica) List(_ context.Context, bucket string, o quorum.ListOptions) (
 		if o.By == "" && rest >= o.From && (o.To == "" || rest < o.To) {
 			found[k.Name] = k.Name
 		}
-		values := fields.AllValues(fields.ExtractFields(shown(object), o.By), o.By)
-		if entry, ok := fields.FirstMatch(ranges, values, k.Name, o.Reverse); ok && o.By != "" {
+		search := fields.Search{Index: fields.Index{Fields: o.By}, Ranges: ranges, Reverse: o.Reverse}
+		if entry := search.FirstEntry(k.Name, shown(object)); entry != "" && o.By != "" {
 			found[entry] = k.Name
 		}
 	}

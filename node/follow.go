@@ -64,7 +64,7 @@ func (in *instance) applyLayout(ctx context.Context, progress *layoutProgress) {
 
 	if layout.Revision() != progress.indexRevision {
 		in.purger.LayoutChanged()
-		err := in.store.Indexes().SetIndexes(in.buckets.Indexes())
+		err := in.store.Indexes().SetIndexes(in.wantedIndexes())
 		if err == nil {
 			progress.indexRevision = layout.Revision()
 		} else if ctx.Err() == nil {

@@ -275,6 +275,7 @@ func (in *instance) Status() api.Node {
 		Settings:    DescribeConfig(in.config),
 		Peers:       in.peers(),
 	}
+	out.OversizedKeys = in.lastOversizedKeys()
 	in.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
 		out.Indexes = append(out.Indexes, api.IndexBuild{
 			Bucket: ring.BucketName(bucket),

@@ -31,7 +31,7 @@ const gcBlockedAfter = 15 * time.Minute
 // what is wrong and what to do, and follows a prefix such as "On n1 and n2: ". Nodes stays unset,
 // unless the message names its node and needs no prefix.
 func (in *instance) ownWarnings() []api.Warning {
-	var warnings []api.Warning
+	warnings := in.oversizedKeyWarnings()
 	if problem := in.jobs.AccessProblem(); problem != "" {
 		warnings = append(warnings, api.Warning{Code: api.WarningBackupLocation, Message: problem})
 	}
@@ -150,6 +150,7 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningGCBlocked:        0,
 		api.WarningHintsStalled:     0,
 		api.WarningJournalDeleted:   0,
+		api.WarningOversizedKeys:    0,
 		api.WarningPeerPortBlocked:  0,
 		api.WarningProvisioning:     0,
 		api.WarningReadOnly:         0,

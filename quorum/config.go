@@ -42,6 +42,9 @@ type Config struct {
 	// be nil.
 	OutOfService func() bool
 
+	// CheckProtocol is gossip.Membership.CheckProtocol. If it is nil, all members support every version.
+	CheckProtocol func(version int) error
+
 	// CannotConnect reports whether a node is down although gossip may consider it alive. No request is
 	// started that needs it for a quorum. It must not block, and may be nil.
 	CannotConnect func(ring.NodeID) bool
@@ -135,6 +138,9 @@ func (c *Config) validate() error {
 
 	if c.Observer == nil {
 		c.Observer = noObserver{}
+	}
+	if c.CheckProtocol == nil {
+		c.CheckProtocol = func(int) error { return nil }
 	}
 	if c.Now == nil {
 		c.Now = time.Now

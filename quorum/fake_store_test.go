@@ -489,7 +489,7 @@ func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func
 			s.mu.Unlock()
 			return false, err
 		}
-		for _, v := range fields.EntryValues(key.Name, o, []string{index})[0] {
+		for _, v := range fields.EntryValues(key.Name, o, []fields.Index{{Fields: index}})[0] {
 			if entry, size := fields.IndexEntry(v, key.Name); entry >= from && entry < to {
 				sizes[entry] = size
 			}

@@ -51,8 +51,13 @@ type ListOptions struct {
 	By string
 	Is []string
 
-	// IgnoreMembers keeps a search from matching the members of arrays and sets, as DynamoDB does.
-	IgnoreMembers bool
+	// Sparse makes a search ignore values with a missing field, an array or a set, as DynamoDB does.
+	Sparse bool
+
+	// sortsByAllEntries is set for a search of a compound index that began after all members were upgraded
+	// to peer.ProtocolIndexEntries. Until then, a key with siblings keeps the position that it has in a sparse
+	// index, if it has one. Older nodes find it only there, which is too late for an earlier page.
+	sortsByAllEntries bool
 
 	Limit  int           // maximum number of keys, from 1 to api.MaxPageKeys
 	Cursor string        // ListPage.Cursor of the previous page; "" for the first page
@@ -218,6 +223,7 @@ func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *req
 		return nil, request.NotReadyError(c.config.Membership)
 	}
 
+	options.sortsByAllEntries = c.maySortByAllEntries(bucket, options)
 	p := &pager{c: c, bucket: bucket, options: options}
 	p.readWindow = budget.NewWindow(p.maxBytes() / assumedObjectSize)
 	start, cursorValid := decodeCursor(bucket, options.cursorScope(), options.Cursor, layout.Partitions())
@@ -272,7 +278,7 @@ func (o *ListOptions) positionAfter(layout *ring.Layout, bucket string, settings
 	}
 
 	object := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: o.AfterValue}}}
-	values := fields.EncodeIndexValues(fields.ExtractFields(object, o.By), o.By)
+	values := fields.EntryValues(o.After, object, []fields.Index{{Fields: o.By, Sparse: true}})[0]
 	if len(values) == 0 {
 		return replica.Position{}, request.Reject(api.CodeInvalidArgument, "the value after which the search starts lacks a field of the index %s", o.By)
 	}

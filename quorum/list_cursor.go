@@ -49,6 +49,8 @@ func (o *ListOptions) cursorScope() string {
 	switch {
 	case o.BySector:
 		return fmt.Sprintf("%q sectors %d", o.Prefix, o.Sectors)
+	case o.sortsByAllEntries:
+		return fmt.Sprintf("%q %q %q %q %q %t all", o.Prefix, o.By, o.Is, o.From, o.To, o.Reverse)
 	case o.By != "":
 		return fmt.Sprintf("%q %q %q %q %q %t", o.Prefix, o.By, o.Is, o.From, o.To, o.Reverse)
 	case o.From != "" || o.To != "" || o.Reverse:

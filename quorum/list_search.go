@@ -3,13 +3,13 @@ package quorum
 import (
 	"cmp"
 	"context"
-	"iter"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
@@ -79,7 +79,7 @@ func newSearchSource(p *pager, settings *request.Bucket) (*searchSource, *reques
 	return &searchSource{
 		pager:     p,
 		scanner:   newPartitionScanner(p),
-		query:     replica.SearchQuery{Index: options.By, Ranges: ranges, WithMembers: fields.HasMembers(options.By) && !options.IgnoreMembers},
+		query:     replica.SearchQuery{Index: options.By, Ranges: ranges, WithMembers: !options.Sparse},
 		matches:   map[string]searchMatch{},
 		batchSize: options.Limit,
 	}, nil
@@ -103,11 +103,11 @@ func (s *searchSource) scan(ctx context.Context) (scanResult, *request.Error) {
 	}
 }
 
-// checkOversizedKeys returns an error if a replica has more oversized keys than it examines.
+// checkOversizedKeys returns an error if a replica of an older version has more oversized keys than it examines.
 func (s *searchSource) checkOversizedKeys(result scanResult) *request.Error {
 	for _, response := range result.responses {
 		if key := response.ExcessOversizedKey; key != "" {
-			return request.Reject(api.CodeConflict, "the index %s cannot be searched, because more than %d keys or %d MiB of values on one node, such as %q, have too many members in that field (over %d, or %d KiB of index entries): shorten or delete them, or store each member under its own key in a key group", s.query.Index, replica.MaxOversizedKeys, replica.MaxOversizedBytes>>20, key, fields.MaxMembers, fields.MaxMemberBytes>>10)
+			return request.Reject(api.CodeConflict, "the index %s cannot be searched, because a node of an older version has too many oversized keys, such as %q: upgrade all nodes, or shrink these keys", s.query.Index, key)
 		}
 	}
 	return nil
@@ -199,9 +199,8 @@ func (s *searchSource) newReads(candidates []listCandidate) (reads []*Read, cand
 // matches.
 func (s *searchSource) recordIfMatch(read *Read) *request.Error {
 	CombineReceipts(s.page.Receipt, &read.Result.Receipt)
-	values := s.indexedValues(read.Result.Object)
-	entry, matches := fields.FirstMatch(s.query.Ranges, values, read.Key.Name, s.options.Reverse)
-	if !matches {
+	entry := s.positionOf(read.Key.Name, read.Result.Object)
+	if entry == "" {
 		return nil
 	}
 
@@ -220,13 +219,35 @@ func (s *searchSource) recordIfMatch(read *Read) *request.Error {
 	return nil
 }
 
-// indexedValues returns the encoded values by which an object, as readers see it, can match the query.
-func (s *searchSource) indexedValues(object vclock.Object) iter.Seq[string] {
-	documents := fields.ExtractFields(object, s.query.Index)
-	if s.query.WithMembers {
-		return fields.AllValues(documents, s.query.Index)
+// positionOf returns the entry at which the results include a key, or "" if its object, as readers see it,
+// does not match the query.
+func (s *searchSource) positionOf(key string, object vclock.Object) string {
+	firstEntry := func(sparse bool) string {
+		search := fields.Search{Index: fields.Index{Fields: s.query.Index, Sparse: sparse}, Ranges: s.query.Ranges, Reverse: s.options.Reverse}
+		return search.FirstEntry(key, object)
 	}
-	return slices.Values(fields.EncodeIndexValues(documents, s.query.Index))
+	if s.options.searchesCompoundIndex() && !s.options.sortsByAllEntries {
+		if entry := firstEntry(true); entry != "" {
+			return entry
+		}
+	}
+	return firstEntry(s.options.Sparse)
+}
+
+func (o *ListOptions) searchesCompoundIndex() bool { return fields.Index{Fields: o.By}.IsCompound() }
+
+// maySortByAllEntries returns the value of ListOptions.sortsByAllEntries. The first page decides, and its
+// cursor records the decision.
+func (c *Coordinator) maySortByAllEntries(bucket string, options ListOptions) bool {
+	if !options.searchesCompoundIndex() {
+		return false
+	}
+	if options.Cursor == "" {
+		return c.config.CheckProtocol(peer.ProtocolIndexEntries) == nil
+	}
+	options.sortsByAllEntries = true
+	_, isValid := decodeCursor(bucket, options.cursorScope(), options.Cursor, ring.MaxPartitions)
+	return isValid
 }
 
 // keyCount implements entrySource.

@@ -54,7 +54,7 @@ func TestSearchFindsOversizedKeysInOrder(t *testing.T) {
 			{ListOptions{Is: []string{"2001"}}, ""},
 			{ListOptions{}, "0002 0001 0003 0000"},
 			{ListOptions{From: "990", To: "1010", Reverse: true}, "0003 0002 0001 0000"},
-			{ListOptions{IgnoreMembers: true}, "0000"},
+			{ListOptions{Sparse: true}, "0000"},
 		} {
 			for _, test.options.Limit = range []int{1, 100} {
 				assert.Equal(t, test.want, strings.Join(searchAllPages(t, c, test.options), " "), "%+v", test.options)
@@ -70,7 +70,7 @@ func TestSearchRefusesTooManyOversizedKeys(t *testing.T) {
 		putOrders(t, c, slices.Repeat([]string{withNumbers(0, fields.MaxMembers+1)}, replica.MaxOversizedKeys+1)...)
 		_, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"5"}, Limit: 1})
 		assert.ErrorContains(t, errorOf(t, err, api.CodeConflict), "more than 100 keys")
-		assert.Empty(t, searchAllPages(t, c, ListOptions{IgnoreMembers: true, Limit: 1}), "a search as DynamoDB's API makes it")
+		assert.Empty(t, searchAllPages(t, c, ListOptions{Sparse: true, Limit: 1}), "a search as DynamoDB's API makes it")
 	})
 }
 

@@ -86,9 +86,9 @@ func crashes(t *testing.T, seed uint64, every int) []crash {
 				var err error
 				var enc []byte
 				if w == 0 && i%20 == 0 { // indexes come and go
-					err := s.Indexes().SetIndexes(map[string][]string{
+					err := s.Indexes().SetIndexes(indexesWithFields(map[string][]string{
 						"people": [][]string{nil, {"age"}, {"x,age"}, {"age", "x,age"}}[i/20%4],
-					})
+					}))
 					assert.NoError(t, err)
 				}
 				if rng.IntN(4) == 0 {

@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -46,9 +47,18 @@ type fieldIndex struct {
 	id     uint64 // prefixes its entries; random, and never reused
 	bucket string
 	fields string // the indexed fields, in the notation of package fields
+	sparse bool   // see fields.Index
 
 	complete    atomic.Bool  // all objects have their entries
 	keysScanned atomic.Int64 // progress of build
+
+	// mayHaveOversized is set before the first entry in fields.OversizedRange is written. It saves
+	// OversizedKeys from reading the other indexes.
+	mayHaveOversized atomic.Bool
+}
+
+func (x *fieldIndex) definition() fields.Index {
+	return fields.Index{Fields: x.fields, Sparse: x.sparse}
 }
 
 // The flags in the definition of an index.
@@ -56,19 +66,29 @@ const (
 	indexComplete    = 1 << iota
 	indexLongEntries // since format 5; before, values were truncated at 2,048 bytes
 	indexMembers     // since format 7; before, counters, arrays and sets had no entries
+
+	// indexAllEntries is set since format 9, except in a sparse index. Before, all compound indexes were
+	// sparse, and all oversized keys unindexed.
+	indexAllEntries
 )
 
 // isOutdated reports whether an index that was stored with these flags may lack entries.
 func (x *fieldIndex) isOutdated(flags byte) bool {
-	if fields.HasMembers(x.fields) { // true of all indexes that can have counters
-		return flags&indexMembers == 0
+	if x.definition().IsCompound() {
+		return flags&indexLongEntries == 0 // SetIndexes replaces one that is sparse and must not be
 	}
-	return flags&indexLongEntries == 0
+	if x.mayHaveOversized.Load() {
+		return flags&indexAllEntries == 0
+	}
+	return flags&indexMembers == 0
 }
 
 // putDefinition adds the index's record.MetaFieldIndex record to a batch.
 func (x *fieldIndex) putDefinition(batch *leveldb.Batch, complete bool) {
 	flags := byte(indexLongEntries | indexMembers)
+	if !x.sparse {
+		flags |= indexAllEntries
+	}
 	if complete {
 		flags |= indexComplete
 	}
@@ -126,10 +146,15 @@ func (f *FieldIndexes) load() error {
 		}
 		index := &fieldIndex{id: binary.BigEndian.Uint64(dbKey[prefixLen:]), bucket: bucket, fields: names}
 		index.complete.Store(value[0]&indexComplete != 0)
+		index.sparse = index.definition().IsCompound() && value[0]&indexAllEntries == 0
+		index.mayHaveOversized.Store(f.probeForOversizedKeys(index))
 		if index.isOutdated(value[0]) {
 			f.db.log.Info("rebuilding an index of an older format", "bucket", ring.BucketName(bucket), "fields", names)
 			changes.Delete(dbKey)
 			return nil
+		}
+		if !index.sparse && value[0]&indexAllEntries == 0 { // its entries are the same in the current format
+			index.putDefinition(&changes, index.complete.Load())
 		}
 		byBucket[bucket] = append(byBucket[bucket], index)
 		return nil
@@ -139,6 +164,17 @@ func (f *FieldIndexes) load() error {
 		return err
 	}
 	return f.db.writeSynced(&changes)
+}
+
+// probeForOversizedKeys reports whether an index of any format may have oversized keys. A read error counts
+// as yes, and is left to later reads, because a damaged index must not prevent the start.
+func (f *FieldIndexes) probeForOversizedKeys(index *fieldIndex) bool {
+	iter := newUncachedIterator(f.db.DB, &util.Range{
+		Start: record.AppendFieldKey(nil, index.id, fields.OversizedRange.From),
+		Limit: record.AppendFieldKey(nil, index.id, fields.UnindexedRange.To),
+	})
+	defer iter.Release()
+	return iter.First() || iter.Error() != nil
 }
 
 // resumeBackgroundTasks continues the builds and cleanups that the previous run did not finish.
@@ -161,10 +197,10 @@ func (f *FieldIndexes) startOrphanCleanup() {
 	f.db.runInBackground("delete entries of dropped indexes", f.deleteOrphanedEntries)
 }
 
-// SetIndexes defines which indexes exist. wanted maps each bucket that has indexes to the fields of
-// each of them. New indexes are built in the background, and the entries of all others are deleted
+// SetIndexes defines which indexes exist. wanted has them by bucket, and only compound ones may be
+// sparse. New indexes are built in the background, and the entries of all others are deleted
 // in the background. The definitions are stored, and stay in effect until the next call.
-func (f *FieldIndexes) SetIndexes(wanted map[string][]string) error {
+func (f *FieldIndexes) SetIndexes(wanted map[string][]fields.Index) error {
 	if err := f.db.beginOperation("set indexes"); err != nil {
 		return err
 	}
@@ -176,10 +212,10 @@ func (f *FieldIndexes) SetIndexes(wanted map[string][]string) error {
 	var batch leveldb.Batch
 	var added []*fieldIndex
 	for bucket, definitions := range wanted {
-		for _, names := range definitions {
-			index := f.get(bucket, names)
-			if index == nil {
-				index = &fieldIndex{id: rand.Uint64(), bucket: bucket, fields: names}
+		for _, definition := range definitions {
+			index := f.get(bucket, definition.Fields)
+			if index == nil || index.sparse != definition.Sparse {
+				index = &fieldIndex{id: rand.Uint64(), bucket: bucket, fields: definition.Fields, sparse: definition.Sparse}
 				index.putDefinition(&batch, false)
 				added = append(added, index)
 			}
@@ -258,6 +294,33 @@ func (f *FieldIndexes) IndexBuilds(yield func(bucket, index string, done, keys i
 	}
 }
 
+// OversizedKeys calls yield for up to limit keys of each complete index that exceed its limit on entries,
+// ordered by bucket and index. It reads only indexes that have had such a key since the start.
+func (f *FieldIndexes) OversizedKeys(limit int, yield func(bucket, index, key string)) error {
+	var affected []*fieldIndex
+	for _, indexes := range *f.byBucket.Load() {
+		for _, index := range indexes {
+			if index.mayHaveOversized.Load() {
+				affected = append(affected, index)
+			}
+		}
+	}
+	slices.SortStableFunc(affected, func(a, b *fieldIndex) int { return strings.Compare(a.bucket, b.bucket) })
+
+	for _, index := range affected {
+		count := 0
+		_, err := f.Find(index.bucket, index.fields, fields.OversizedRange.From, fields.OversizedRange.To, false, func(entry string, size int) bool {
+			yield(index.bucket, index.fields, entry[size:])
+			count++
+			return count < limit
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // indexChange adds or deletes one entry of a field index.
 type indexChange struct {
 	dbKey     []byte
@@ -280,14 +343,17 @@ func (f *FieldIndexes) entryChangesFor(key ring.Key, old, new vclock.Object) []i
 
 // diffIndexEntries compares the entries of two objects with the same name in the given indexes.
 func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object) (changes []indexChange) {
-	var indexedFields []string
+	var definitions []fields.Index
 	for _, index := range indexes {
-		indexedFields = append(indexedFields, index.fields)
+		definitions = append(definitions, index.definition())
 	}
-	oldValues := fields.EntryValues(name, old, indexedFields)
-	newValues := fields.EntryValues(name, new, indexedFields)
+	oldValues := fields.EntryValues(name, old, definitions)
+	newValues := fields.EntryValues(name, new, definitions)
 
 	for i, index := range indexes {
+		if slices.Contains(newValues[i], fields.OversizedRange.From) {
+			index.mayHaveOversized.Store(true)
+		}
 		sizes := map[string]int{} // by entry
 		for _, value := range oldValues[i] {
 			entry, _ := fields.IndexEntry(value, name)

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -102,7 +103,7 @@ func TestIndexesOfOlderFormatsAreRebuilt(t *testing.T) {
 			cfg := Config{Dir: t.TempDir(), CacheBytes: -1}
 			wanted := map[string][]string{"people": {"tags", "name,age"}}
 			s := mustOpen(t, cfg)
-			update(t, s, person(1), jsonValue(`{"tags":["a","b"]}`))
+			update(t, s, person(1), jsonValue(`{"tags":["a","b"],"name":"x"}`))
 			var old leveldb.Batch
 			for id, index := range wanted["people"] {
 				old.Put(record.FieldIndexKey(uint64(id+1)), record.AppendBucketAndName([]byte{test.flags}, "people", index))
@@ -122,6 +123,7 @@ func TestIndexesOfOlderFormatsAreRebuilt(t *testing.T) {
 
 			s = mustOpen(t, cfg)
 			assert.Len(t, findKeys(t, s, "tags", "", "\xff", false), 2)
+			assert.Len(t, findKeys(t, s, "name,age", "", "\xff", false), 1)
 			mustClose(t, s)
 		})
 	}
@@ -132,12 +134,55 @@ func TestLargeFieldIsEncodedOnceForAllIndexes(t *testing.T) {
 	large := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: []byte(value)}}}
 	var indexes []*fieldIndex
 	for i := range 32 {
-		indexes = append(indexes, &fieldIndex{fields: fmt.Sprintf("a,b%d", i)})
+		indexes = append(indexes, &fieldIndex{fields: fmt.Sprintf("b%d,a", i)}) // without entries, which would allocate too
 	}
 	allocations := func(indexes []*fieldIndex) float64 {
 		return testing.AllocsPerRun(5, func() { diffIndexEntries(indexes, "k", vclock.Object{}, large) })
 	}
 	if got, limit := allocations(indexes), 10*allocations(indexes[:1]); got > limit {
 		t.Errorf("32 indexes take %.0f allocations, want at most %.0f", got, limit)
+	}
+}
+
+func TestOnlyIndexesOfFormat8ThatLackEntriesAreRebuilt(t *testing.T) {
+	for name, test := range map[string]struct {
+		index           fields.Index
+		hadOversizedKey bool
+		wantKept        bool
+	}{
+		"one field":                       {index: fields.Index{Fields: "a"}, wantKept: true},
+		"one field with an oversized key": {index: fields.Index{Fields: "a"}, hadOversizedKey: true},
+		"compound":                        {index: fields.Index{Fields: "a,b"}},
+		"compound in a table":             {index: fields.Index{Fields: "a,b", Sparse: true}, wantKept: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const oldID = 1
+			cfg := Config{Dir: t.TempDir(), CacheBytes: -1}
+			s := mustOpen(t, cfg)
+			var old leveldb.Batch
+			old.Put(record.FieldIndexKey(oldID), record.AppendBucketAndName([]byte{indexComplete | indexLongEntries | indexMembers}, "people", test.index.Fields))
+			s.indexes.byBucket.Store(&map[string][]*fieldIndex{"people": {{id: oldID}}}) // keeps the cleanup of orphans away
+			if test.hadOversizedKey {
+				putIndexChanges(&old, []indexChange{{dbKey: record.AppendFieldKey(nil, oldID, "\x01key"), valueSize: 1}})
+			}
+			require.NoError(t, s.db.writeSynced(&old))
+			restart := func() (indexID uint64) {
+				mustClose(t, s)
+				s = mustOpen(t, cfg)
+				require.NoError(t, s.Indexes().SetIndexes(map[string][]fields.Index{"people": {test.index}}))
+				return s.indexes.get("people", test.index.Fields).id
+			}
+
+			id := restart()
+			assert.Equal(t, test.wantKept, id == oldID, "the index was kept")
+			members := make([]int, fields.MaxEntries+1)
+			for i := range members {
+				members[i] = i
+			}
+			update(t, s, person(1), jsonValue(`{"a":%s}`, strings.ReplaceAll(fmt.Sprint(members), " ", ",")))
+			assert.Equal(t, id, restart(), "the ID of the index after another start")
+			wantConsistent(t, s)
+			mustClose(t, s)
+		})
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -106,7 +107,17 @@ func jsonValue(format string, args ...any) vclock.Sibling {
 
 func mustSetIndexes(t testing.TB, s *Store, want map[string][]string) {
 	t.Helper()
-	require.NoError(t, s.Indexes().SetIndexes(want))
+	require.NoError(t, s.Indexes().SetIndexes(indexesWithFields(want)))
+}
+
+func indexesWithFields(definitions map[string][]string) map[string][]fields.Index {
+	indexes := map[string][]fields.Index{}
+	for bucket := range definitions {
+		for _, names := range definitions[bucket] {
+			indexes[bucket] = append(indexes[bucket], fields.Index{Fields: names})
+		}
+	}
+	return indexes
 }
 
 // scan calls yield for every object, in token order, until it returns false.

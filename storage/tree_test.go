@@ -87,7 +87,7 @@ func inconsistent(s *Store) string {
 			if !x.complete.Load() {
 				bad = "an index is never completed"
 			}
-			for _, v := range fields.EntryValues(key.Name, o, []string{x.fields})[0] {
+			for _, v := range fields.EntryValues(key.Name, o, []fields.Index{x.definition()})[0] {
 				entry, size := fields.IndexEntry(v, key.Name)
 				wantFields[string(record.AppendFieldKey(nil, x.id, entry))] = string([]byte{
 					byte(size >> 8), byte(size),

@@ -169,7 +169,7 @@ func (x *operationCall) isBuilding(t *table, index *schema.Index) (bool, error) 
 		return false, nil
 	}
 	// No item has an empty key, so this search reads nothing.
-	_, err := x.config.Coordinator.List(x.ctx, t.bucketID, quorum.ListOptions{By: index.FieldIndex(), Is: []string{""}, IgnoreMembers: true, Limit: 1, Memory: &x.Memory})
+	_, err := x.config.Coordinator.List(x.ctx, t.bucketID, quorum.ListOptions{By: index.FieldIndex(), Is: []string{""}, Sparse: true, Limit: 1, Memory: &x.Memory})
 	if hasCode(err, api.CodeIndexBuilding) {
 		return true, nil
 	}

@@ -176,13 +176,13 @@ func (e *Expirer) sweepTable(ctx context.Context, t *expiringTable) error {
 	if search.Cursor == "" {
 		now := e.config.Clock.Now()
 		search = quorum.ListOptions{
-			By:            t.TTLIndex(),
-			IgnoreMembers: true,
-			From:          strconv.FormatInt(now.Add(-maxExpiryAge).Unix(), 10),
-			To:            strconv.FormatInt(now.Unix(), 10),
-			Limit:         expiryPageSize,
-			Values:        true,
-			MaxBytes:      maxPageBytes,
+			By:       t.TTLIndex(),
+			Sparse:   true,
+			From:     strconv.FormatInt(now.Add(-maxExpiryAge).Unix(), 10),
+			To:       strconv.FormatInt(now.Unix(), 10),
+			Limit:    expiryPageSize,
+			Values:   true,
+			MaxBytes: maxPageBytes,
 		}
 	}
 

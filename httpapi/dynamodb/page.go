@@ -81,7 +81,7 @@ func (p *page) openIndex() error {
 		return item.Errorf("The table does not have the specified index: %.255s; DescribeTable lists the indexes of %s", *name, p.table.name)
 	}
 	p.options.By = p.index.FieldIndex()
-	p.options.IgnoreMembers = true
+	p.options.Sparse = true
 	p.projected = p.table.ProjectedNames(p.index)
 	if p.index.Local {
 		return nil

@@ -2,14 +2,22 @@ package ops
 
 import (
 	"context"
+	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 )
 
 // NodeInput is the input of Service.NodeStatus.
 type NodeInput struct {
 	withMerkleTrees bool // off by default, because there are many partitions
+	user            *auth.User
+}
+
+func (in *NodeInput) readRequest(c *call.Call) error {
+	in.user = c.User
+	return nil
 }
 
 func (in *NodeInput) parseQuery(params *call.Query) {
@@ -19,6 +27,9 @@ func (in *NodeInput) parseQuery(params *call.Query) {
 // NodeStatus returns the status of this node.
 func (s *Service) NodeStatus(_ context.Context, in NodeInput) (api.Node, error) {
 	status := s.config.Node.Status()
+	status.OversizedKeys = slices.DeleteFunc(status.OversizedKeys, func(key api.OversizedKey) bool {
+		return !in.user.IsAllowed(auth.Read, key.Bucket, string(key.Key))
+	})
 	if in.withMerkleTrees {
 		status.Merkle = s.config.Node.Partitions()
 	}

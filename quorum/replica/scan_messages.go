@@ -19,7 +19,7 @@ type ScanRequest struct {
 	Bucket     string
 	Prefix     string     // of the keys
 	After      Position   // start after this entry
-	Limit      int        // maximum number of entries to return, besides those of oversized keys
+	Limit      int        // maximum number of entries to return
 	MaxScanned int        // maximum number of index entries to examine
 	MaxBytes   int        // unless 0, report the sizes of the objects, and stop once they add up to this
 	Partitions []int      // ascending
@@ -139,6 +139,7 @@ type ScanResponse struct {
 	Building bool
 
 	// ExcessOversizedKey names an oversized key if there are too many to examine. Entries is then incomplete.
+	// Only replicas before peer.ProtocolIndexEntries set it.
 	ExcessOversizedKey string
 
 	// Summary is set with PageQuery.SummaryOnly.

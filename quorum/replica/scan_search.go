@@ -11,39 +11,30 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// These limit the keys in fields.OversizedRange that a search examines on one node.
-const (
-	MaxOversizedKeys  = 100
-	MaxOversizedBytes = 8 << 20 // of their objects; the last one may exceed it
-)
-
-// scanFieldIndex scans the requested ranges of a field index, and examines its oversized keys.
+// scanFieldIndex scans the requested ranges of a field index, and examines the keys in
+// fields.UnindexedRange, which have too many entries to store.
 func (s *scanner) scanFieldIndex(ctx context.Context) error {
-	// A key may become oversized during the scan, or cease to be, so look before and after it.
-	oversized := map[string]bool{}
-	if err := s.findOversizedKeys(oversized); err != nil {
+	// A key may become unindexed during the scan, or cease to be, so look before and after it.
+	unindexed := map[string]bool{}
+	if err := s.findUnindexedKeys(unindexed); err != nil {
 		return err
 	}
 	if err := s.scanSpans(ctx, s.remainingSpans()); err != nil {
 		return err
 	}
-	if err := s.findOversizedKeys(oversized); err != nil {
+	if err := s.findUnindexedKeys(unindexed); err != nil {
 		return err
 	}
-	if s.response.Building || s.response.ExcessOversizedKey != "" {
+	if s.response.Building {
 		s.response.Entries = nil
 		return nil
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(oversized)) {
-		if s.objectBytes > MaxOversizedBytes {
-			s.response.ExcessOversizedKey = name
-			return nil
-		}
+	for _, name := range slices.Sorted(maps.Keys(unindexed)) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := s.addOversizedKey(name); err != nil {
+		if err := s.addUnindexedKey(name); err != nil {
 			return fmt.Errorf("search the members of a key: %w", err)
 		}
 	}
@@ -94,67 +85,50 @@ func searchEntry(entry string, valueSize int) ScanEntry {
 	return ScanEntry{Position: Position{Name: entry}, State: vclock.Live, ValueSize: valueSize}
 }
 
-// findOversizedKeys adds to names the oversized keys that the search must examine.
-func (s *scanner) findOversizedKeys(names map[string]bool) error {
+// findUnindexedKeys adds to names the unindexed keys that the search must examine.
+func (s *scanner) findUnindexedKeys(names map[string]bool) error {
 	if !s.req.Page.Search.WithMembers {
 		return nil
 	}
-	span := Span{From: fields.OversizedRange.From + s.req.Prefix, To: fields.OversizedRange.To}
+	span := Span{From: fields.UnindexedRange.From + s.req.Prefix, To: fields.UnindexedRange.To}
 	return s.find(span, func(entry string, valueSize int) bool {
 		name := entry[valueSize:]
 		if !strings.HasPrefix(name, s.req.Prefix) {
 			return false
 		}
 		names[name] = true
-		if len(names) > MaxOversizedKeys {
-			s.response.ExcessOversizedKey = name
-			return false
-		}
 		return true
 	})
 }
 
-// addOversizedKey adds to the response the first entry that a key would have in the part that was scanned.
+// addUnindexedKey adds to the response the first entry that a key would have in the part that was scanned.
 // One is enough, because the coordinator then reads the key, and places it by its value.
-func (s *scanner) addOversizedKey(name string) error {
+func (s *scanner) addUnindexedKey(name string) error {
 	encoded, _, err := s.replica.store.Get(s.bucket.PlaceKey(s.layout, s.req.Bucket, name))
 	if err != nil || len(encoded) == 0 {
 		return err
 	}
-	s.objectBytes += len(encoded)
 	object, err := vclock.DecodeObject(encoded)
 	if err != nil {
 		return err
 	}
 
-	index := s.req.Page.Search.Index
-	first := ""
-	for value := range fields.AllValues(fields.ExtractFields(object, index), index) {
-		if !fields.InRanges(s.req.Page.Search.Ranges, value) {
-			continue
-		}
-		entry, _ := fields.IndexEntry(value, name)
-		followsCursor := s.req.After.Name == "" || s.compareEntries(entry, s.req.After.Name) > 0
-		if followsCursor && (first == "" || s.compareEntries(entry, first) < 0) {
-			first = entry
-		}
-	}
-	wasScanned := s.response.Done || s.compareEntries(first, s.response.Reached.Name) <= 0
+	query := s.req.Page.Search
+	search := fields.Search{Index: fields.Index{Fields: query.Index}, Ranges: query.Ranges, Reverse: s.req.Page.Reverse, After: s.req.After.Name}
+	first := search.FirstEntry(name, object)
+	wasScanned := s.response.Done || search.Compare(first, s.response.Reached.Name) <= 0
 	if first == "" || !wasScanned {
 		return nil
 	}
 
-	i, found := slices.BinarySearchFunc(s.response.Entries, first, func(e ScanEntry, entry string) int { return s.compareEntries(e.Name, entry) })
+	i, found := slices.BinarySearchFunc(s.response.Entries, first, func(e ScanEntry, entry string) int { return search.Compare(e.Name, entry) })
 	if !found {
 		s.response.Entries = slices.Insert(s.response.Entries, i, searchEntry(first, len(first)-len(name)))
 	}
-	return nil
-}
-
-// compareEntries compares two entries of a field index in scan order.
-func (s *scanner) compareEntries(a, b string) int {
-	if s.req.Page.Reverse {
-		return strings.Compare(b, a)
+	if limit := max(s.req.Limit, 1); len(s.response.Entries) > limit {
+		s.response.Entries = s.response.Entries[:limit]
+		s.response.Reached = s.response.Entries[limit-1].Position
+		s.response.Done = false
 	}
-	return strings.Compare(a, b)
+	return nil
 }

@@ -112,6 +112,10 @@ type Restore struct {
 
 	// SavedAt is api.Operation.SavedAt in nanoseconds since 1970, or 0.
 	SavedAt uint64
+
+	// LimitsEntries applies the limit on index entries, from which a restore is otherwise exempt. Nodes before
+	// peer.ProtocolIndexEntries cannot decode it.
+	LimitsEntries bool
 }
 
 // RestoreValue returns the value that writes all these versions of a key at once. They must be
@@ -156,7 +160,7 @@ func (r *Restore) check() *Error {
 func (r *Restore) Wire(c *wire.Codec) {
 	c.Uvarint(&r.Revision)
 	hasSavedAt := r.SavedAt != 0
-	c.Bools(&r.IfMissing, &hasSavedAt)
+	c.Bools(&r.IfMissing, &hasSavedAt, &r.LimitsEntries)
 	if hasSavedAt {
 		c.Uvarint(&r.SavedAt)
 	}

@@ -107,8 +107,15 @@ func (t *transaction) evaluateOperation(i int, stored vclock.Object) (*vclock.Si
 	}
 	now := func() time.Time { return time.Unix(0, int64(leaderNanos)) }
 	config := &t.m.config
-	ttl := value.EffectiveTTL(config.Buckets.Get(t.keys[i].Bucket))
-	write := version.Write{Now: now, MaxValue: config.MaxValue, Value: *value, TTL: config.ExtendTTL(ttl)}
+	bucket := config.Buckets.Get(t.keys[i].Bucket)
+	write := version.Write{
+		Now:      now,
+		MaxValue: config.MaxValue,
+		Key:      t.keys[i].Name,
+		Indexes:  bucket.Index,
+		Value:    *value,
+		TTL:      config.ExtendTTL(value.EffectiveTTL(bucket)),
+	}
 	var old *vclock.Sibling
 	if current.CountValues() > 0 {
 		old = &current.Siblings[0]

@@ -61,13 +61,12 @@ func (w *Write) mergedWithBase(stored vclock.Object) vclock.Object {
 	return vclock.MergeObjects(stored.YieldToRestore(read, w.Base.StableTimestamp), read)
 }
 
-// applyToDocument applies the write to the join of the stored object and Base. The new version
+// applyToDocument applies the write to old, the join of the stored object and Base. The new version
 // includes both, so it replaces all their siblings.
-func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
+func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 	if !w.Value.Delete && !api.IsJSON(w.Value.ContentType) {
 		return vclock.Object{}, request.Reject(api.CodeInvalidArgument, `a merge bucket accepts only JSON objects, such as {"a":1}, not values of type %q`, w.Value.ContentType)
 	}
-	old := w.mergedWithBase(stored)
 	release := document.Reserve(old.Siblings, w.Value.Bytes)
 	defer release()
 	if w.Value.RestoresIfMissing() {

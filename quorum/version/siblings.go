@@ -136,7 +136,7 @@ func (w *Write) DropOlderVersions(object vclock.Object) (remaining vclock.Object
 func (w *Write) ReplaceOlderVersions(object vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 	remaining, needsNewVersion := w.DropOlderVersions(object)
 	if needsNewVersion {
-		return w.Apply(object, timestampFloor)
+		return w.applyToSiblings(object, timestampFloor) // it is too late for checkIndexEntries to reject the write
 	}
 	created := &w.Created
 	if n := len(remaining.Siblings); n > 0 && remaining.Siblings[n-1].Dot == created.Dot {

@@ -1,6 +1,6 @@
 // Package fields extracts and encodes the values of secondary indexes. An index is a comma-separated
 // list of JSON field names, such as "customer,created". It has an entry for each version of a key that
-// is a JSON object with all of these fields. The entry consists of the values of the fields, in an
+// is a JSON object with a value in the first field. The entry consists of the values of the fields, in an
 // order-preserving encoding, followed by the key. Package storage stores the entries, and package
 // quorum queries them. This package does no I/O.
 //
@@ -8,10 +8,12 @@
 // top-level field with any other name can be quoted as in jq: ."user.email".
 //
 // Strings, numbers and booleans are indexed. The order is false, true, numbers by value, then strings by
-// their bytes. An index of one field also has an entry for each member of that field: for each such element
-// of an array, and for the name of each field of an object whose value is true.
+// their bytes. The values of an array or a set are its members: each such element of an array, and the name
+// of each field of an object whose value is true. A version has an entry for each combination of the values
+// of its fields. A later field without a value sorts first, and matches no condition.
 //
-// Files: fields.go (index definitions, and extracting values), members.go (arrays and sets), path.go (the
-// syntax of a field), encode.go (the order-preserving encoding), and query.go (translating a query into
-// ranges of entries).
+// Files: fields.go (index definitions, and extracting values), members.go (arrays and sets), entries.go (the
+// entries of an object), limit.go (the limit on them), path.go (the syntax of a field), encode.go (the
+// order-preserving encoding), query.go (translating a query into ranges of entries), and search.go (matching
+// an object against those ranges).
 package fields

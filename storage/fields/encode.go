@@ -10,7 +10,9 @@ import (
 
 // The first byte of an encoded value is its kind. No encoded value is a prefix of another one.
 const (
-	kindOversized = 0x01 // not a value; see OversizedRange
+	kindOversized = 0x00 // not a value; see OversizedRange
+	kindUnindexed = 0x01 // not a value; see UnindexedRange
+	kindMissing   = 0x08 // a later field of a compound index has no value; no text of a query encodes as this
 	kindFalse     = 0x10
 	kindTrue      = 0x11
 	kindNumber    = 0x20

@@ -61,12 +61,15 @@ func checkIndex(index string) error {
 	return nil
 }
 
-// ExtractFields returns the JSON versions of an object, each as a map from path to value. The maps
+// extractFields returns the JSON versions of an object, each as a map from path to value. The maps
 // contain only the fields of the given indexes, because all fields could use many times the memory
 // of the object. For a merge bucket, it returns every value that a reader might see, each in a
 // separate map. That is sufficient because the indexes of such a bucket have only one field.
-func ExtractFields(object vclock.Object, indexes ...string) (documents []map[string]json.RawMessage) {
-	paths := strings.Split(strings.Join(indexes, ","), ",")
+func extractFields(object vclock.Object, indexes ...Index) (documents []map[string]json.RawMessage) {
+	var paths []string
+	for _, index := range indexes {
+		paths = slices.AppendSeq(paths, strings.SplitSeq(index.Fields, ","))
+	}
 	slices.Sort(paths)
 	paths = slices.Compact(paths)
 	if object.IsDocument() {
@@ -81,7 +84,7 @@ func ExtractFields(object vclock.Object, indexes ...string) (documents []map[str
 	return documents
 }
 
-// mergeableFields is ExtractFields for an object of a merge bucket.
+// mergeableFields is extractFields for an object of a merge bucket.
 func mergeableFields(object vclock.Object, paths []string) (documents []map[string]json.RawMessage) {
 	release := document.Reserve(object.Siblings)
 	defer release()
@@ -134,65 +137,6 @@ func nestedValue(value []byte, names []string) json.RawMessage {
 	return bytes.TrimSpace(value)
 }
 
-// EncodeIndexValues returns the encoded values of an index for the result of ExtractFields, sorted
-// and without duplicates. It ignores arrays and sets; see AllValues.
-func EncodeIndexValues(documents []map[string]json.RawMessage, index string) (values []string) {
-	for _, doc := range documents {
-		var value []byte
-		ok := true
-		for name := range strings.SplitSeq(index, ",") {
-			value, ok = appendJSON(value, doc[name])
-			if !ok {
-				break
-			}
-		}
-		if ok {
-			values = append(values, string(value))
-		}
-	}
-	slices.Sort(values)
-	return slices.Compact(values)
-}
-
-// EntryValues returns the encoded values of a key's entries in each of the indexes, as far as IndexEntry
-// uses them. They may repeat. It encodes each field only once, because a large one may be part of
-// every index.
-func EntryValues(key string, object vclock.Object, indexes []string) [][]string {
-	values := make([][]string, len(indexes))
-	documents := ExtractFields(object, indexes...)
-	for i, index := range indexes {
-		values[i] = memberEntryValues(documents, index, key)
-	}
-	for _, doc := range documents {
-		encoded := map[string][]byte{}
-		for path, value := range doc {
-			if field, ok := appendJSON(nil, value); ok {
-				encoded[path] = field
-			}
-		}
-		for i, index := range indexes {
-			if value, ok := joinEntryValue(encoded, index); ok {
-				values[i] = append(values[i], value)
-			}
-		}
-	}
-	return values
-}
-
-// joinEntryValue concatenates the encoded fields of an index, up to maxEntryValueLen bytes. It returns
-// false if one of them is missing.
-func joinEntryValue(encoded map[string][]byte, index string) (string, bool) {
-	var value strings.Builder
-	for path := range strings.SplitSeq(index, ",") {
-		field, ok := encoded[path]
-		if !ok {
-			return "", false
-		}
-		value.Write(field[:min(len(field), maxEntryValueLen-value.Len())])
-	}
-	return value.String(), true
-}
-
 // IsSortedExactly reports whether an index entry for these JSON values, one for each field, contains
 // them in full. Otherwise entries that differ only after the cut are sorted by key.
 func IsSortedExactly(values ...json.RawMessage) bool {
@@ -207,6 +151,6 @@ func IsSortedExactly(values ...json.RawMessage) bool {
 // bytes of the value, followed by the key. size is the length of the first part. Truncation keeps
 // long values cheap, but a query must then compare the full value in the object.
 func IndexEntry(value, key string) (entry string, size int) {
-	value = value[:min(len(value), maxEntryValueLen)]
+	value = truncate(value, maxEntryValueLen)
 	return value + key, len(value)
 }

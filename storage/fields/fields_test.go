@@ -149,9 +149,10 @@ func TestQueriesFindWhatAModelFinds(t *testing.T) {
 			})
 			want = want || matches
 		}
-		values := AllValues(ExtractFields(o, q.By), q.By)
 		reverse := rapid.Bool().Draw(t, "reverse")
-		entry, found := FirstMatch(ranges, values, "key", reverse)
+		search := Search{Index: Index{Fields: q.By}, Ranges: ranges, Reverse: reverse}
+		entry := search.FirstEntry("key", o)
+		found := entry != ""
 		if found != want {
 			t.Fatalf("%+v finds %s: %v, want %v", q, o.Siblings[0].Value, found, want)
 		}
@@ -182,7 +183,7 @@ func TestNoEntry(t *testing.T) {
 			{Value: []byte(`{"a":1}`)},
 			{Tombstone: true},
 		}}
-		if got := EncodeIndexValues(ExtractFields(o, "a"), "a"); len(got) != 0 {
+		if got := EntryValues("key", o, []Index{{Fields: "a", Sparse: true}})[0]; len(got) != 0 {
 			t.Errorf("index entries of %s: got %q, want none", value, got)
 		}
 	}
@@ -201,7 +202,7 @@ func TestNestedFields(t *testing.T) {
 		o := vclock.Object{Siblings: []vclock.Sibling{
 			{ContentType: "application/ld+json", Value: []byte(value)},
 		}}
-		got := EncodeIndexValues(ExtractFields(o, "a.b.c"), "a.b.c")
+		got := entryValues(o, "a.b.c")
 		if found {
 			assert.Equal(t, []string{paris}, got, value)
 		} else {
@@ -230,7 +231,7 @@ func TestManyMembersTakeLittleMemory(t *testing.T) {
 	}}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	found := EncodeIndexValues(ExtractFields(o, "a"), "a")
+	found := entryValues(o, "a")
 	runtime.ReadMemStats(&after)
 	assert.Len(t, found, 1)
 	assert.LessOrEqual(t, int(after.TotalAlloc-before.TotalAlloc), 4*len(value), "bytes allocated")
@@ -296,14 +297,9 @@ func TestEntryValuesMatchTheFullValues(t *testing.T) {
 	for _, length := range []int{0, 3092, 3097, 3098, 3099, 5000} {
 		value := `{"a":"` + strings.Repeat("x", length) + `","b":-1.5,"c":null}`
 		o := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: []byte(value)}}}
-		for i, got := range EntryValues("key", o, indexes) {
-			want := EncodeIndexValues(ExtractFields(o, indexes[i]), indexes[i])
-			for j := range want {
-				want[j], _ = IndexEntry(want[j], "")
-			}
-			if !slices.Equal(got, want) {
-				t.Errorf("index %s, %d bytes: got %q, want %q", indexes[i], length, got, want)
-			}
+		for _, index := range indexes {
+			search := searchFor(t, Query{By: index})
+			assert.Equal(t, []string{search.FirstEntry("", o)}, entryValues(o, index), "index %s, %d bytes", index, length)
 		}
 	}
 }

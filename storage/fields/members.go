@@ -4,98 +4,91 @@ import (
 	"bytes"
 	"encoding/json"
 	"iter"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/storage/document"
 )
 
-// These limit the entries for the members of one key in one index, and so the cost of a write. A key with
-// more is oversized: it gets one entry in OversizedRange instead, and queries examine its object.
-const (
-	MaxMembers     = 1000
-	MaxMemberBytes = 256 << 10 // of the entries, each of which includes the key
-)
-
-// OversizedRange has an entry for each oversized key. It precedes the ranges of all queries.
-var OversizedRange = Range{From: string(rune(kindOversized)), To: string(rune(kindOversized + 1))}
-
-// HasMembers reports whether an index includes the members of arrays and sets. One with several fields
-// does not, because it would need an entry for each combination.
-func HasMembers(index string) bool { return !strings.Contains(index, ",") }
-
-// AllValues yields the result of EncodeIndexValues and the encoded members, however many there are. They
-// are not sorted, and may repeat. The loop body must not block; see document.Reserve.
-func AllValues(documents []map[string]json.RawMessage, index string) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		for _, value := range EncodeIndexValues(documents, index) {
-			if !yield(value) {
-				return
-			}
-		}
-		encodeMembers(documents, index)(yield)
-	}
+// hasMembers reports whether a JSON value is an array or an object.
+func hasMembers(value json.RawMessage) bool {
+	return len(value) > 0 && (value[0] == '[' || value[0] == '{')
 }
 
-// memberEntryValues returns the values of the entries for the members of a key, within the limits.
-func memberEntryValues(documents []map[string]json.RawMessage, index, key string) []string {
-	distinct := map[string]bool{}
-	size := 0
-	for value := range encodeMembers(documents, index) {
-		value = value[:min(len(value), maxEntryValueLen)]
-		if distinct[value] {
+// reserveForMembers waits until there is memory to encode the members in the result of extractFields.
+// The rules of document.Reserve apply until release.
+func reserveForMembers(documents []map[string]json.RawMessage) (release func()) {
+	var texts [][]byte
+	for _, doc := range documents {
+		for _, value := range doc {
+			if hasMembers(value) {
+				texts = append(texts, value)
+			}
+		}
+	}
+	return document.Reserve(nil, texts...)
+}
+
+// encodeField returns the encoded values of a field, sorted and distinct: the value itself, or its
+// members. It may stop once it has more than limit. Unless isWanted is nil, it selects the members.
+func encodeField(value json.RawMessage, limit int, isWanted func(member string) bool) []string {
+	if encoded, isScalar := appendJSON(nil, value); isScalar {
+		return []string{string(encoded)}
+	}
+	if !hasMembers(value) {
+		return nil
+	}
+	return collectMembers(value, limit, isWanted)
+}
+
+// collectMembers is encodeField for an array or an object.
+func collectMembers(value json.RawMessage, limit int, isWanted func(member string) bool) (members []string) {
+	seen := map[string]bool{}
+	for member := range encodeMembers(value) {
+		if seen[member] || isWanted != nil && !isWanted(member) {
 			continue
 		}
-		distinct[value] = true
-		size += len(value) + len(key)
-		if len(distinct) > MaxMembers || size > MaxMemberBytes {
-			return []string{OversizedRange.From}
+		seen[member] = true
+		members = append(members, member)
+		if len(members) > limit {
+			break
 		}
 	}
-	return slices.Collect(maps.Keys(distinct))
+	slices.Sort(members)
+	return members
 }
 
-// encodeMembers yields the encoded members of the arrays and sets in the result of ExtractFields.
-func encodeMembers(documents []map[string]json.RawMessage, index string) iter.Seq[string] {
+// encodeMembers yields the encoded members of an array or an object. They may repeat.
+func encodeMembers(value json.RawMessage) iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for _, doc := range documents {
-			value := doc[index] // missing unless HasMembers, because no path has a comma
-			if bytes.HasPrefix(value, []byte("[")) && !yieldElements(value, yield) {
-				return
-			}
-			if bytes.HasPrefix(value, []byte("{")) && !yieldTrueFields(value, yield) {
-				return
-			}
+		if value[0] == '[' {
+			yieldElements(value, yield)
+		} else {
+			yieldTrueFields(value, yield)
 		}
 	}
 }
 
-// yieldElements yields the encoded elements of a JSON array. It returns false if yield does.
-func yieldElements(array []byte, yield func(string) bool) bool {
+// yieldElements yields the encoded elements of a JSON array.
+func yieldElements(array []byte, yield func(string) bool) {
 	for element := range api.ArrayElements(array) {
 		encoded, ok := appendJSON(nil, element)
 		if ok && !yield(string(encoded)) {
-			return false
+			return
 		}
 	}
-	return true
 }
 
 // yieldTrueFields yields the encoded names of the fields of a JSON object whose value is true. If a name
-// occurs more than once, the last occurrence wins. It returns false if yield does.
-func yieldTrueFields(object []byte, yield func(string) bool) bool {
-	release := document.Reserve(nil, object)
-	defer release()
+// occurs more than once, the last occurrence wins.
+func yieldTrueFields(object []byte, yield func(string) bool) {
 	isTrue := map[string]bool{}
 	for name, value := range api.ObjectFields(object) {
 		isTrue[name] = string(bytes.TrimSpace(value)) == "true"
 	}
 	for name, isMember := range isTrue {
 		if isMember && !yield(string(appendString(nil, name))) {
-			return false
+			return
 		}
 	}
-	return true
 }

@@ -16,12 +16,15 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-func jsonObject(value string) vclock.Object {
-	return vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: []byte(value)}}}
+func jsonObject(values ...string) (object vclock.Object) {
+	for _, value := range values {
+		object.Siblings = append(object.Siblings, vclock.Sibling{ContentType: vclock.TypeJSON, Value: []byte(value)})
+	}
+	return object
 }
 
 func entryValues(object vclock.Object, index string) []string {
-	values := EntryValues("key", object, []string{index})[0]
+	values := EntryValues("key", object, []Index{{Fields: index}})[0]
 	slices.Sort(values)
 	return slices.Compact(values)
 }
@@ -46,7 +49,9 @@ func TestMembers(t *testing.T) {
 	} {
 		object := jsonObject(`{"b":1,"a": ` + field + `}`)
 		assert.Equal(t, encodeAll(want...), entryValues(object, "a"), field)
-		assert.Empty(t, entryValues(object, "a,b"), "%s in a compound index", field)
+		assert.Len(t, entryValues(object, "a,b"), len(want), "%s as the first field", field)
+		assert.Len(t, entryValues(object, "b,a"), max(1, len(want)), "%s as a later field", field)
+		assert.Empty(t, EntryValues("key", object, []Index{{Fields: "b,a", Sparse: true}})[0], "%s in a sparse index", field)
 	}
 }
 
@@ -54,10 +59,12 @@ func TestEntriesOfOneKeyAreLimited(t *testing.T) {
 	withMembers := func(count int) vclock.Object {
 		return jsonObject(`{"a":[` + strings.ReplaceAll(numberedIndexes(count), "\n", ",") + `]}`)
 	}
-	oversized := []string{OversizedRange.From}
-	assert.Len(t, entryValues(withMembers(MaxMembers), "a"), MaxMembers)
-	assert.Equal(t, oversized, entryValues(withMembers(MaxMembers+1), "a"))
-	assert.Equal(t, oversized, EntryValues(strings.Repeat("k", 1024), withMembers(300), []string{"a"})[0], "with a long key")
+	unindexed := []string{OversizedRange.From, UnindexedRange.From}
+	assert.Len(t, entryValues(withMembers(MaxEntries), "a"), MaxEntries)
+	assert.Contains(t, entryValues(withMembers(MaxEntries+1), "a"), OversizedRange.From)
+	assert.Len(t, entryValues(withMembers(MaxStoredEntries), "a"), MaxStoredEntries+1)
+	assert.Equal(t, unindexed, entryValues(withMembers(MaxStoredEntries+1), "a"))
+	assert.Equal(t, unindexed, EntryValues(strings.Repeat("k", 1024), withMembers(3000), []Index{{Fields: "a"}})[0], "with a long key")
 }
 
 // patchReplica applies a patch to one replica of a document, as a write with w=1 does.

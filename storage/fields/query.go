@@ -3,7 +3,6 @@ package fields
 import (
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 )
@@ -44,7 +43,7 @@ func (q *Query) Ranges() ([]Range, error) {
 	var ranges []Range
 	for _, prefix := range encodePrefixes(q.Is) {
 		if !hasBounds {
-			ranges = append(ranges, Range{max(prefix, OversizedRange.To), prefixEnd(prefix)})
+			ranges = append(ranges, Range{max(prefix, UnindexedRange.To), prefixEnd(prefix)})
 			continue
 		}
 		for _, kind := range []byte{kindNumber, kindString} {
@@ -160,30 +159,4 @@ func EntryRanges(ranges []Range) (merged []Range) {
 		}
 	}
 	return merged
-}
-
-// InRanges reports whether an encoded value is in one of the ranges.
-func InRanges(ranges []Range, value string) bool {
-	return slices.ContainsFunc(ranges, func(r Range) bool { return r.From <= value && value < r.To })
-}
-
-// FirstMatch returns the entry at which a scan of ranges first finds a key with these values: the lowest
-// matching entry, or the highest in a reverse scan. found is false if no value is in a range.
-func FirstMatch(ranges []Range, values iter.Seq[string], key string, reverse bool) (entry string, found bool) {
-	first := ""
-	for v := range values {
-		isEarlier := v < first
-		if reverse {
-			isEarlier = v > first
-		}
-		if (isEarlier || !found) && InRanges(ranges, v) {
-			first = v
-			found = true
-		}
-	}
-	if !found {
-		return "", false
-	}
-	entry, _ = IndexEntry(first, key)
-	return entry, true
 }

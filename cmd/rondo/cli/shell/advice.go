@@ -99,6 +99,8 @@ func specificAdvice(cmd *cobra.Command, problem *client.Error) string {
 		return "the patch may have been applied: read the key before you retry, or $add may count twice; in a linearizable bucket, --once makes retries safe"
 	case outcomeUnknown && name == "txn":
 		return "the transaction may have committed, or may still commit: run it again only if its conditions keep it from being applied twice"
+	case problem.Code == api.CodeTooLarge && strings.Contains(problem.Detail, " in the index "):
+		return "use smaller arrays and sets, or drop that index; its limit cannot be raised"
 	case problem.Code == api.CodeTooLarge && name == "txn":
 		return "use fewer keys or smaller values in one transaction"
 	case outcomeUnknown && (name == "put" || name == "delete"):
