@@ -1,6 +1,8 @@
 package quorum
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,9 +12,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/quorum/replica"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // withNumbers returns a value whose field t is an array of consecutive numbers.
@@ -24,10 +27,10 @@ func withNumbers(first, count int) string {
 	return `{"t":[` + strings.Join(numbers, ",") + `]}`
 }
 
-// searchAllPages returns the keys of all pages of a search of the index t.
+// searchAllPages returns the keys of all pages of a search, by default of the index t.
 func searchAllPages(t *testing.T, c *cluster, options ListOptions) (keys []string) {
 	t.Helper()
-	options.By = "t"
+	options.By = cmp.Or(options.By, "t")
 	for {
 		page, err := c.node(2).coordinator.List(t.Context(), "orders", options)
 		require.NoError(t, err)
@@ -39,11 +42,24 @@ func searchAllPages(t *testing.T, c *cluster, options ListOptions) (keys []strin
 	}
 }
 
+// ordersBeforeIndex returns a cluster whose values are older than its indexes, and so may be oversized.
+func ordersBeforeIndex(t *testing.T, values ...string) *cluster {
+	c := orders(t, 3, request.DefaultBucket)
+	putOrders(t, c, values...)
+	require.NoError(t, c.node(1).buckets.Set(t.Context(), "orders", indexed))
+	return c
+}
+
+// withSquare returns a value that is small, but unindexed in the index c,t.
+func withSquare(first int) string {
+	t := withNumbers(first, 101)
+	return strings.Replace(t[:len(t)-1], "t", "c", 1) + "," + t[1:]
+}
+
 func TestSearchFindsOversizedKeysInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := orders(t, 3, indexed)
+		c := ordersBeforeIndex(t, `{"t":1005}`, withNumbers(5, fields.MaxEntries+1), `{"t":[1,1005,3000]}`, withNumbers(1000, fields.MaxEntries+1))
 		defer c.close()
-		putOrders(t, c, `{"t":1005}`, withNumbers(5, fields.MaxMembers+1), `{"t":[1,1005,3000]}`, withNumbers(1000, fields.MaxMembers+1))
 		for _, test := range []struct {
 			options ListOptions
 			want    string
@@ -63,33 +79,55 @@ func TestSearchFindsOversizedKeysInOrder(t *testing.T) {
 	})
 }
 
-func TestSearchRefusesTooManyOversizedKeys(t *testing.T) {
+func TestSearchFindsAnyNumberOfUnindexedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := orders(t, 3, indexed)
+		var values, want []string
+		for i := range 110 {
+			values = append(values, withSquare(i))
+			want = append(want, fmt.Sprintf("%04d", i))
+		}
+		values[50] = `{"c":[50,150]}`
+		c := ordersBeforeIndex(t, values...)
 		defer c.close()
-		putOrders(t, c, slices.Repeat([]string{withNumbers(0, fields.MaxMembers+1)}, replica.MaxOversizedKeys+1)...)
-		_, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"5"}, Limit: 1})
-		assert.ErrorContains(t, errorOf(t, err, api.CodeConflict), "more than 100 keys")
-		assert.Empty(t, searchAllPages(t, c, ListOptions{Sparse: true, Limit: 1}), "a search as DynamoDB's API makes it")
+		assert.Equal(t, want[5:8], searchAllPages(t, c, ListOptions{By: "c,t", Is: []string{"7", "105"}, Limit: 2}))
+		assert.Equal(t, want, searchAllPages(t, c, ListOptions{By: "c,t", Limit: 40}))
+		slices.Reverse(want)
+		assert.Equal(t, want, searchAllPages(t, c, ListOptions{By: "c,t", Limit: 40, Reverse: true}))
 	})
 }
 
-func TestSearchRefusesTooManyOversizedBytes(t *testing.T) {
+// An older replica has no entry for the sibling without t. If that sibling decided the key's position, the
+// key would be found only after its page.
+func TestSearchKeepsSparseOrderUntilAllMembersAreUpgraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := orders(t, 3, indexed)
 		defer c.close()
-		small := withNumbers(0, fields.MaxMembers+1)
-		putOrders(t, c, small+strings.Repeat(" ", replica.MaxOversizedBytes), small)
-		_, err := c.node(1).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"x"}, Limit: 1})
-		errorOf(t, err, api.CodeConflict)
+		putOrders(t, c, `{"c":1,"t":1}`, `{"c":1,"t":2}`, `{"c":1,"t":3}`)
+		coordinator := c.node(2).coordinator
+		sibling := request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"c":1}`)}
+		_, err := coordinator.Put(t.Context(), ring.NewKey("orders", "0002"), sibling, WriteOptions{W: request.All, EmptyContext: true})
+		require.NoError(t, err)
+
+		protocolErr := errors.New("not upgraded")
+		coordinator.config.CheckProtocol = func(int) error { return protocolErr }
+		options := ListOptions{By: "c,t", Limit: 1}
+		first, err := coordinator.List(t.Context(), "orders", options)
+		require.NoError(t, err)
+		assert.Equal(t, []string{"0000"}, first.Keys)
+		forwarded := coordinator.valueToForward(request.Value{Restore: &request.Restore{LimitsEntries: true}})
+		assert.False(t, forwarded.Restore.LimitsEntries, "an older node would reject the flag")
+
+		protocolErr = nil
+		assert.Equal(t, []string{"0002", "0000", "0001"}, searchAllPages(t, c, options), "a search after the upgrade")
+		options.Cursor = first.Cursor
+		assert.Equal(t, []string{"0001", "0002"}, searchAllPages(t, c, options), "the rest of the earlier search")
 	})
 }
 
 func TestOversizedKeyTakesOneRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := orders(t, 3, indexed)
+		c := ordersBeforeIndex(t, withNumbers(0, fields.MaxStoredEntries+1))
 		defer c.close()
-		putOrders(t, c, withNumbers(0, 5*fields.MaxMembers))
 		before := c.sent("list")
 		assert.Equal(t, []string{"0000"}, searchAllPages(t, c, ListOptions{Limit: 10}))
 		assert.LessOrEqual(t, c.sent("list")-before, 2, "scan requests")
