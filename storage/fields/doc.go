@@ -13,7 +13,7 @@
 // of its fields. A later field without a value sorts first, and matches no condition.
 //
 // Files: fields.go (index definitions, and extracting values), members.go (arrays and sets), entries.go (the
-// entries of an object), limit.go (the limit on them), path.go (the syntax of a field), encode.go (the
-// order-preserving encoding), query.go (translating a query into ranges of entries), and search.go (matching
-// an object against those ranges).
+// entries of an object), limit.go (the limit on them), path.go (the syntax of a field), quote.go (names
+// that users must quote), encode.go (the order-preserving encoding), query.go (translating a query into ranges
+// of entries), and search.go (matching an object against those ranges).
 package fields

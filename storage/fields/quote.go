@@ -1,0 +1,86 @@
+package fields
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// Some valid paths, such as tags[], are almost always the syntax of another database, and would give an
+// empty index. Users must therefore quote them. Bucket settings store them without those quotes, which older
+// nodes could not decode.
+
+// foreignSyntax has the parts of such paths, each with the reason to omit it.
+var foreignSyntax = []struct {
+	pattern *regexp.Regexp
+	advice  string
+}{
+	{regexp.MustCompile(`^\$\.`), "a path begins with the name of a top-level field"},
+	{regexp.MustCompile(`^[-+]|(?i)([ :](asc|desc)|:-1)$`), "an index has no direction, and reverse=true queries it in descending order"},
+	{regexp.MustCompile(`\[.*|\.\*($|\..*)`), "an index finds all members of an array or set, but no position in it, and no field of its elements"},
+}
+
+var (
+	escapeName   = strings.NewReplacer(`"`, `\"`, `\`, `\\`, `.`, `"."`)
+	unescapeName = strings.NewReplacer(`\"`, `"`, `\\`, `\`, `"."`, `.`)
+)
+
+// Quote converts an index from the form in bucket settings to the form that users write. It does not
+// change the latter.
+func Quote(index string) string { return mapPaths(index, quoteForeignSyntax) }
+
+// Unquote is the inverse of Quote. It does not change any other text.
+func Unquote(index string) string {
+	return mapPaths(index, func(path string) string {
+		plain := unescapeName.Replace(strings.TrimSuffix(strings.TrimPrefix(path, quotedPrefix), `"`))
+		if quoteForeignSyntax(plain) != path {
+			return path
+		}
+		return plain
+	})
+}
+
+// CheckQuotes returns an error for the user if an index lacks the quotes that Quote adds.
+func CheckQuotes(index string) error {
+	for path := range strings.SplitSeq(index, ",") {
+		meant, advice := stripForeignSyntax(path)
+		if advice == "" {
+			continue
+		}
+		if meant != "" {
+			advice += fmt.Sprintf(": write %s instead of %s", meant, path)
+		}
+		return fmt.Errorf("index %q: %s; if the field really has this name, write %s", index, advice, quoteForeignSyntax(path))
+	}
+	return nil
+}
+
+// stripForeignSyntax returns the path that the user probably means. advice is "" if that is the same.
+func stripForeignSyntax(path string) (meant, advice string) {
+	if strings.HasPrefix(path, ".") {
+		return path, ""
+	}
+	for _, syntax := range foreignSyntax {
+		if syntax.pattern.MatchString(path) {
+			path = syntax.pattern.ReplaceAllString(path, "")
+			advice = syntax.advice
+		}
+	}
+	return path, advice
+}
+
+// quoteForeignSyntax quotes each name in a path that has foreign syntax, as in ."$"."id".
+func quoteForeignSyntax(path string) string {
+	if _, advice := stripForeignSyntax(path); advice == "" {
+		return path
+	}
+	return quotedPrefix + escapeName.Replace(path) + `"`
+}
+
+func mapPaths(index string, convert func(path string) string) string {
+	paths := strings.Split(index, ",")
+	for i := range paths {
+		paths[i] = convert(paths[i])
+	}
+	return strings.Join(paths, ",")
+}
