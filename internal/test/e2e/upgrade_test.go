@@ -5,6 +5,7 @@ package e2e
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os/exec"
@@ -54,6 +55,7 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	for bucket, config := range bucketTypes {
 		applications = append(applications, startApplication(t, connect(t, env.nodes...), bucket, config))
 	}
+	finishPaging := startPagingCompoundIndex(t, env.nodes)
 	load := startClients(t, verify.Config{
 		Clients: 6, TxnClients: 2, TTL: 3 * time.Second, Batches: true,
 		Pace: 40 * time.Millisecond, Timeout: 5 * time.Second, Seed: 1,
@@ -71,6 +73,7 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 		env.backups.run("backup", env.backups.url())
 	}
 	env.checkUpgraded()
+	finishPaging()
 
 	for _, a := range applications {
 		a.stopWriting()
@@ -133,6 +136,64 @@ func awaitExpiryAndCollection(t *testing.T, nodes []*process) {
 		replicas := explain()
 		return poll.Expect(!strings.Contains(replicas, stored), "the expired value is not collected: %s", replicas)
 	})
+}
+
+// startPagingCompoundIndex keeps paging through a compound index, through all nodes. Each pass must return
+// the keys that a sparse index has. finish checks that the others have appeared too.
+func startPagingCompoundIndex(t *testing.T, nodes []*process) (finish func()) {
+	t.Helper()
+	mustCall(t, http.StatusOK, http.MethodPatch, nodes[0].url+"/v1/buckets/issues", `{"index":["tenant,due"]}`)
+	for _, operation := range []string{
+		`"put":"a","value":{"tenant":1,"due":1}`,
+		`"put":"b","value":{"tenant":1,"due":2}`,
+		`"put":"c","value":{"tenant":1,"due":3}`,
+		`"put":"siblings","value":{"tenant":1,"due":4}`,
+		`"put":"siblings","value":{"tenant":1},"context":"none"`,
+		`"put":"missing","value":{"tenant":1}`,
+		`"put":"members","value":{"tenant":1,"due":[5,6]}`,
+	} {
+		mustCall(t, http.StatusOK, http.MethodPost, nodes[0].url+"/v1/kv/issues?w=all", "[{"+operation+"}]")
+	}
+
+	c := connect(t, nodes...)
+	findAll := func() (keys []string, err error) {
+		query := client.Query{By: "tenant,due", Is: []string{"1"}, Range: client.Range{Limit: 1}}
+		for cursor := ""; ; {
+			page, err := c.FindPage(context.Background(), "issues", query, cursor)
+			if err != nil {
+				return nil, err
+			}
+			for _, object := range page.Keys {
+				keys = append(keys, string(object.Key))
+			}
+			cursor = page.Cursor
+			if cursor == "" {
+				return keys, nil
+			}
+		}
+	}
+
+	paging, cancel := context.WithCancel(t.Context())
+	var pager sync.WaitGroup
+	pager.Go(func() {
+		for pause(paging, 200*time.Millisecond) {
+			keys, err := findAll()
+			if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeIndexBuilding {
+				continue
+			}
+			if !assert.NoError(t, err) || !assert.Subset(t, keys, []string{"a", "b", "c", "siblings"}) {
+				return
+			}
+		}
+	})
+	t.Cleanup(pager.Wait)
+	return func() {
+		cancel()
+		pager.Wait()
+		keys, err := findAll()
+		require.NoError(t, err)
+		assert.Equal(t, []string{"missing", "siblings", "a", "b", "c", "members"}, keys, "after the upgrade")
+	}
 }
 
 // application writes, queries and watches one bucket through the Go client. Any error fails the test.
