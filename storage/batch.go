@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -55,6 +56,9 @@ func (o *Objects) recycleSharedBatch(shared *sharedBatch) {
 // wait for the batch's stripes, and the memory that the batch holds until it is committed.
 const maxBatchBytes = 1 << 20
 
+// maxBatchDuration also bounds that wait, for updates that compute much and stage little, or are rejected.
+const maxBatchDuration = 50 * time.Millisecond
+
 // indexChangeBytes is what each changed index entry counts toward maxBatchBytes. A small array can have a
 // thousand entries.
 const indexChangeBytes = 256
@@ -100,9 +104,11 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 	defer o.recycleSharedBatch(shared)
 	keyWrites := make([]*keyWrite, len(locked))
 	var inIncompleteLeaves []*Write
+	start := time.Now()
 	for i, write := range locked {
 		// The size of an update is known only after it has run, so the batch is cut here.
-		if shared.stagedBytes >= maxBatchBytes {
+		isOverdue := i > 0 && time.Since(start) >= maxBatchDuration
+		if shared.stagedBytes >= maxBatchBytes || isOverdue {
 			postponed = append(slices.Clone(locked[i:]), postponed...)
 			for _, write := range locked[i:] {
 				o.db.stripeOf(write.Key).Unlock()
