@@ -52,7 +52,7 @@ func (in *instance) trackOversizedKeys(ctx context.Context) {
 		var found []api.OversizedKey
 		err := in.store.Indexes().OversizedKeys(oversizedKeysPerIndex, func(bucket, index, key string) {
 			if len(found) < oversizedKeysPerNode {
-				found = append(found, api.OversizedKey{Bucket: ring.BucketName(bucket), Index: index, Key: api.Key(key)})
+				found = append(found, api.OversizedKey{Bucket: ring.BucketName(bucket), Index: fields.Quote(index), Key: api.Key(key)})
 			}
 		})
 		if err != nil {
@@ -78,7 +78,7 @@ func (in *instance) oversizedKeyWarnings() (warnings []api.Warning) {
 	for _, key := range slices.CompactFunc(in.lastOversizedKeys(), haveSameIndex) {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningOversizedKeys,
-			Message: fmt.Sprintf("keys in bucket %s exceed the limit of %d entries or %d KiB in the index %s, so they accept no new members and may slow its queries; shrink or delete those that GET /v1/node?node=NAME lists in oversized_keys.", key.Bucket, fields.MaxEntries, fields.MaxEntryBytes>>10, key.Index),
+			Message: fmt.Sprintf("keys in bucket %s exceed the limit of %d entries or %d KiB in the index %s, so they cannot grow and may slow its queries; shrink or delete those that GET /v1/node?node=NAME lists in oversized_keys.", key.Bucket, fields.MaxEntries, fields.MaxEntryBytes>>10, key.Index),
 		})
 	}
 	return warnings

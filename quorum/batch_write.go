@@ -168,7 +168,7 @@ func (w *write) completeInBatch(ctx context.Context, item *Write, putSingly func
 	var result WriteResult
 	if e == nil {
 		result, e = w.finish(ctx, ack)
-		result.objectBytes = len(w.object)
+		result.objectBytes = len(w.object) + w.version.EntryBytes
 	}
 	item.setResult(result, e)
 	if !w.abandoned {

@@ -124,6 +124,7 @@ func (t *transaction) evaluateOperation(i int, stored vclock.Object) (*vclock.Si
 	if err != nil {
 		return nil, err
 	}
+	t.admission.Charge(t.keys[i].Bucket, write.EntryBytes)
 	return &next, nil
 }
 

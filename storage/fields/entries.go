@@ -57,6 +57,20 @@ func (c combinations) count() float64 {
 	return count
 }
 
+// bytes returns the total size of the entries, including the key in each. It is an upper bound if some are
+// truncated.
+func (c combinations) bytes(key string) float64 {
+	count := c.count()
+	total := 0.0
+	for _, values := range c {
+		repeats := count / float64(len(values))
+		for _, value := range values {
+			total += repeats * float64(min(len(value), maxEntryValueLen))
+		}
+	}
+	return min(total, count*maxEntryValueLen) + count*float64(len(key))
+}
+
 // forEach calls visit with each combination, after prefix and truncated to maxEntryValueLen bytes.
 func (c combinations) forEach(prefix string, visit func(value string)) {
 	if len(c) == 0 {
@@ -70,67 +84,89 @@ func (c combinations) forEach(prefix string, visit func(value string)) {
 
 func truncate(text string, length int) string { return text[:min(len(text), length)] }
 
-// entrySet collects the entries of all versions of one key in one index.
+// usageOf returns a size as a fraction of MaxEntries or MaxEntryBytes, whichever is larger.
+func usageOf(entries, bytes float64) float64 { return max(entries/MaxEntries, bytes/MaxEntryBytes) }
+
+// entrySet holds the entries of all versions of one key in one index.
 type entrySet struct {
-	single   []string        // the values of the versions with only one entry, which no limit counts
-	multiple map[string]bool // the values of the other versions; incomplete if isUnindexed
-	bytes    int             // of the entries for multiple
-
-	// usage is the size of multiple as a fraction of MaxEntries or MaxEntryBytes, whichever is larger. It is
-	// infinite beyond maxStoredUsage.
-	usage float64
-}
-
-func (s *entrySet) isOversized() bool { return s.usage > 1 }
-
-func (s *entrySet) isUnindexed() bool { return s.usage > maxStoredUsage }
-
-func (s *entrySet) raiseUsage(entries float64) {
-	s.usage = max(s.usage, entries/MaxEntries, float64(s.bytes)/MaxEntryBytes)
-	if s.isUnindexed() {
-		s.usage = math.Inf(1)
-	}
+	key      string
+	single   []string       // the values of the versions with only one entry, which no limit counts
+	multiple []combinations // the other versions
 }
 
 // add adds the entries of one version.
-func (s *entrySet) add(key string, version combinations) {
+func (s *entrySet) add(version combinations) {
 	if version.count() == 1 {
 		version.forEach("", func(value string) { s.single = append(s.single, value) })
 		return
 	}
-	s.raiseUsage(version.count())
-	if s.isUnindexed() {
-		return
+	isSame := func(other combinations) bool { return slices.EqualFunc(version, other, slices.Equal) }
+	if !slices.ContainsFunc(s.multiple, isSame) {
+		s.multiple = append(s.multiple, version)
 	}
+}
 
-	if s.multiple == nil {
-		s.multiple = map[string]bool{}
+// largestUsage returns the usage of the largest version.
+func (s *entrySet) largestUsage() (usage float64) {
+	for _, version := range s.multiple {
+		usage = max(usage, usageOf(version.count(), version.bytes(s.key)))
 	}
-	version.forEach("", func(value string) {
-		if s.multiple[value] || s.isUnindexed() {
-			return
+	return usage
+}
+
+// usage returns the usage of the distinct entries of all versions. It may be infinite beyond maxStoredUsage.
+func (s *entrySet) usage() float64 {
+	if len(s.multiple) <= 1 {
+		return s.largestUsage()
+	}
+	_, usage := s.enumerate()
+	return usage
+}
+
+// enumerate returns the distinct values of s.multiple, and their usage. Beyond maxStoredUsage, it returns
+// nil and infinity.
+func (s *entrySet) enumerate() (values map[string]bool, usage float64) {
+	usage = s.largestUsage()
+	if usage > maxStoredUsage {
+		return nil, math.Inf(1)
+	}
+	values = map[string]bool{}
+	bytes := 0
+	for _, version := range s.multiple {
+		version.forEach("", func(value string) {
+			if !values[value] {
+				values[value] = true
+				bytes += len(value) + len(s.key)
+			}
+		})
+		usage = max(usage, usageOf(float64(len(values)), float64(bytes)))
+		if usage > maxStoredUsage {
+			return nil, math.Inf(1)
 		}
-		s.multiple[value] = true
-		s.bytes += len(value) + len(key)
-		s.raiseUsage(float64(len(s.multiple)))
-	})
+	}
+	return values, usage
 }
 
 // storedValues returns the values of the entries that a store keeps.
 func (s *entrySet) storedValues() []string {
-	values := s.single
-	if s.isOversized() {
+	if len(s.multiple) == 0 {
+		return s.single
+	}
+	distinct, usage := s.enumerate()
+	values := slices.AppendSeq(s.single, maps.Keys(distinct))
+	if usage > 1 {
 		values = append(values, OversizedRange.From)
 	}
-	if s.isUnindexed() {
-		return append(values, UnindexedRange.From)
+	if usage > maxStoredUsage {
+		values = append(values, UnindexedRange.From)
 	}
-	return slices.AppendSeq(values, maps.Keys(s.multiple))
+	return values
 }
 
-// collectEntries returns the entries of an object in each of the indexes. It encodes each field only once,
-// because a large one may be part of every index.
-func collectEntries(key string, object vclock.Object, indexes []Index) []entrySet {
+// collectEntries returns the entries of an object in each of the indexes. It stops reading a field after
+// more than maxMembers members. It encodes each field only once, because a large one may be part of every
+// index.
+func collectEntries(key string, object vclock.Object, maxMembers int, indexes ...Index) []entrySet {
 	documents := extractFields(object, indexes...)
 	release := reserveForMembers(documents)
 	defer release()
@@ -139,12 +175,13 @@ func collectEntries(key string, object vclock.Object, indexes []Index) []entrySe
 	for _, doc := range documents {
 		encoded := map[string][]string{}
 		for path, value := range doc {
-			encoded[path] = encodeField(value, MaxStoredEntries, nil)
+			encoded[path] = encodeField(value, maxMembers, nil)
 		}
 		for i, index := range indexes {
 			version := index.combinationsOf(doc, func(path string) []string { return encoded[path] })
 			if version != nil {
-				sets[i].add(key, version)
+				sets[i].key = key
+				sets[i].add(version)
 			}
 		}
 	}
@@ -155,7 +192,7 @@ func collectEntries(key string, object vclock.Object, indexes []Index) []entrySe
 // uses them. They may repeat. It may wait for memory; see document.Reserve.
 func EntryValues(key string, object vclock.Object, indexes []Index) [][]string {
 	values := make([][]string, len(indexes))
-	for i, set := range collectEntries(key, object, indexes) {
+	for i, set := range collectEntries(key, object, MaxStoredEntries, indexes...) {
 		values[i] = set.storedValues()
 	}
 	return values

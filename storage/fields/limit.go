@@ -1,15 +1,13 @@
 package fields
 
 import (
-	"encoding/json"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// These limit the entries of one key in one index, and so the cost of a write. CheckWrite enforces them.
+// These limit the entries of one key in one index, and so the cost of a write. Write.Check enforces them.
 // A key can be oversized anyway: it may precede the index, or result from a merge or a restore.
 const (
 	MaxEntries    = 1000
@@ -17,8 +15,7 @@ const (
 )
 
 // Up to maxStoredUsage times the limits, an oversized key has ordinary entries, and costs other queries
-// nothing. That covers a merge of concurrent writes on all replicas. A larger key is unindexed: every query
-// must examine its object.
+// nothing. A larger key is unindexed: every query must examine its object.
 const (
 	maxStoredUsage   = 10
 	MaxStoredEntries = maxStoredUsage * MaxEntries
@@ -31,89 +28,67 @@ var (
 	UnindexedRange = Range{From: string(rune(kindUnindexed)), To: string(rune(kindUnindexed + 1))}
 )
 
-// maxChangeableLen is the encoded length up to which a field with one value, such as a status or a time,
-// may change in an oversized key.
-const maxChangeableLen = 64
+// maxRewriteUsage is the usage up to which any write may replace a larger value. Five replicas can each do
+// that concurrently without exceeding maxStoredUsage.
+const maxRewriteUsage = 2
 
-// CheckWrite returns an error for the user if replacing the object before by after makes a key oversized
-// in one of a bucket's indexes, or adds to a key that is. It may wait for memory; see document.Reserve.
-func CheckWrite(definitions, key string, before, after vclock.Object) error {
+// Write describes a client's PUT or PATCH.
+type Write struct {
+	Key    string
+	Body   []byte // the value or the patch
+	Before vclock.Object
+	After  vclock.Object
+}
+
+// Check returns an error for the user if the write makes the key oversized in one of a bucket's indexes, or
+// could make an oversized key grow. Otherwise it returns about the size of the entries that count toward
+// the limits. It may wait for memory; see document.Reserve.
+func (w *Write) Check(definitions string) (entryBytes int, err error) {
 	var indexes []Index
 	for _, definition := range SplitDefinitions(definitions) {
 		indexes = append(indexes, Index{Fields: definition})
 	}
-	for i, entries := range collectEntries(key, after, indexes) {
-		if !entries.isOversized() {
-			continue
+	for i, entries := range collectEntries(w.Key, w.After, MaxEntries, indexes...) {
+		if entries.usage() > 1 && !w.mayStayOversized(indexes[i]) {
+			return 0, limitError(indexes[i], len(w.After.Siblings) > 1)
 		}
-		index := indexes[i]
-		previous := collectEntries(key, before, []Index{index})[0]
-
-		// Comparing the sizes is not enough. Concurrent writes could each replace all members, and the
-		// merged key would grow with every round.
-		if entries.usage > previous.usage || index.addsMembers(before, after) {
-			return fmt.Errorf("the key would exceed the limit of %d entries or %d KiB in the index %s, which has an entry for each combination of the members of its arrays and sets, in all siblings: remove members, or store each member under its own key", MaxEntries, MaxEntryBytes>>10, index.Fields)
+		for _, version := range entries.multiple {
+			entryBytes += int(min(version.bytes(w.Key), MaxEntryBytes))
 		}
 	}
-	return nil
+	return entryBytes, nil
 }
 
-// addsMembers reports whether after has a combination of members that before lacks.
-func (x Index) addsMembers(before, after vclock.Object) bool {
-	oldDocuments := extractFields(before, x)
-	newDocuments := extractFields(after, x)
-	release := reserveForMembers(slices.Concat(oldDocuments, newDocuments))
-	defer release()
+// mayStayOversized reports whether a write is allowed although its result exceeds the limits in an index.
+func (w *Write) mayStayOversized(index Index) bool {
+	entriesOf := func(object vclock.Object) *entrySet { return &collectEntries(w.Key, object, math.MaxInt, index)[0] }
+	before := entriesOf(w.Before)
+	previousUsage := before.usage()
+	if previousUsage <= 1 {
+		return false // without reading all members of the new value
+	}
+	after := entriesOf(w.After)
+	usage := after.usage()
+	if usage > previousUsage {
+		return false
+	}
+	if usage <= maxRewriteUsage {
+		return true
+	}
 
-	oldVersions := x.allCombinations(oldDocuments)
-	return slices.ContainsFunc(x.allCombinations(newDocuments), func(version combinations) bool {
-		return version.count() > 1 && !version.isCoveredBy(oldVersions)
-	})
+	// The size of a merge must not become the allowance for each of the next concurrent writes, or one
+	// writer could multiply it with every round.
+	if !w.After.IsDocument() {
+		return len(after.multiple) == 1 && usage <= before.largestUsage()
+	}
+	written := entriesOf(vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: w.Body}}})
+	return len(written.single)+len(written.multiple) == 0
 }
 
-// allCombinations returns the entries of each version that has any, however many members it has.
-func (x Index) allCombinations(documents []map[string]json.RawMessage) (versions []combinations) {
-	for _, doc := range documents {
-		version := x.combinationsOf(doc, func(path string) []string { return encodeField(doc[path], math.MaxInt, nil) })
-		if version != nil {
-			versions = append(versions, version)
-		}
+func limitError(index Index, hasSiblings bool) error {
+	advice := "remove members until it fits, or store each member under its own key"
+	if hasSiblings {
+		advice = "its siblings count too, even expired ones, so write with the context of a new read, and remove members until it fits"
 	}
-	return versions
-}
-
-// isCoveredBy reports whether other versions have all of these combinations, except for the fields that may
-// change. The members of the largest field may be spread over several, as when a write merges siblings.
-func (c combinations) isCoveredBy(others []combinations) bool {
-	largest := 0
-	for i := range c {
-		if len(c[i]) > len(c[largest]) {
-			largest = i
-		}
-	}
-
-	var known []string
-	for _, other := range others {
-		hasOtherFields := true
-		for i, values := range c {
-			mayChange := len(values) == 1 && len(values[0]) <= maxChangeableLen
-			if i != largest && !mayChange {
-				hasOtherFields = hasOtherFields && containsAll(other[i], values)
-			}
-		}
-		if hasOtherFields {
-			known = append(known, other[largest]...)
-		}
-	}
-	slices.Sort(known)
-	return containsAll(known, c[largest])
-}
-
-func containsAll(sorted, values []string) bool {
-	for _, value := range values {
-		if _, found := slices.BinarySearch(sorted, value); !found {
-			return false
-		}
-	}
-	return true
+	return fmt.Errorf("the key would exceed the limit of %d entries or %d KiB in the index %s, which has an entry for each combination of the members of its arrays and sets: %s", MaxEntries, MaxEntryBytes>>10, Quote(index.Fields), advice)
 }

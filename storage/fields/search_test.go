@@ -72,8 +72,8 @@ func TestCombinationsAreNotEnumerated(t *testing.T) {
 	const index = "a,b,c,d,e,f,g,h"
 	object := jsonObject(fmt.Sprintf(`{"a":%[1]s,"b":%[1]s,"c":%[1]s,"d":%[1]s,"e":%[1]s,"f":%[1]s,"g":%[1]s,"h":%[1]s}`, numbers(0, 256)))
 	assert.Equal(t, []string{OversizedRange.From, UnindexedRange.From}, entryValues(object, index))
-	assert.Error(t, CheckWrite(index, "key", jsonObject(), object))
-	assert.NoError(t, CheckWrite(index, "key", object, object))
+	assert.Error(t, checkWrite(index, jsonObject(), object))
+	assert.NoError(t, checkWrite(index, object, object))
 
 	want := strings.Join(encodeAll("200", "7", "31", "0", "0", "0", "0", "0"), "") + "key"
 	assert.Equal(t, want, searchFor(t, Query{By: index, Is: []string{"200", "7"}, From: "30.5"}).FirstEntry("key", object))
