@@ -69,19 +69,21 @@ func (l *eventLog) append(e api.Event) {
 	}
 }
 
-// trimEvents reduces entries to maxEvents by dropping the oldest events of the most common kind, so
-// that frequent events do not displace rare ones.
+// trimEvents reduces entries to maxEvents by dropping the oldest events of the most common kind and
+// user, so that frequent events do not displace rare ones, nor one user's actions those of another.
 func trimEvents(entries []numberedEvent) []numberedEvent {
+	type source struct{ kind, user string }
 	for len(entries) > maxEvents {
-		counts := map[string]int{}
-		common := ""
+		counts := map[source]int{}
+		var common source
 		for _, e := range entries {
-			counts[e.Kind]++
-			if counts[e.Kind] > counts[common] {
-				common = e.Kind
+			from := source{e.Kind, e.User}
+			counts[from]++
+			if counts[from] > counts[common] {
+				common = from
 			}
 		}
-		oldest := slices.IndexFunc(entries, func(e numberedEvent) bool { return e.Kind == common })
+		oldest := slices.IndexFunc(entries, func(e numberedEvent) bool { return source{e.Kind, e.User} == common })
 		entries = slices.Delete(entries, oldest, oldest+1)
 	}
 	return entries

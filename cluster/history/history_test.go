@@ -400,6 +400,15 @@ func TestRepeatedActions(t *testing.T) {
 	}
 }
 
+func TestOneUserCannotEvictTheActionsOfAnother(t *testing.T) {
+	r := New(Config{Name: func() string { return "n1" }})
+	r.RecordAction(time.Now(), "alice", "made user", "bob")
+	for i := range maxEvents {
+		r.RecordAction(time.Now(), "bob", fmt.Sprintf("changed the settings (added index f%d) of bucket", i), "b")
+	}
+	assert.Equal(t, "alice", r.events.entries[0].User)
+}
+
 // The event file tolerates truncation at any byte, and any other corruption.
 func TestEventFile(t *testing.T) {
 	dir := t.TempDir()
