@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
@@ -47,41 +49,97 @@ func describeTableKey(settings api.Bucket) string {
 	return strings.Join(attributes, ",")
 }
 
+// settingPair holds two values of one setting.
+type settingPair struct {
+	name      string
+	a, b      any
+	immutable bool // a cannot become b once the bucket has held a key
+}
+
+// pairSettings pairs up the settings of two buckets, except for their indexes.
+func pairSettings(a, b api.Bucket) []settingPair {
+	if isLinearizable(a) || isLinearizable(b) {
+		b.Resolve = a.Resolve // it does not apply, although older backups have it
+	}
+	return []settingPair{
+		{"n", a.N, b.N, true},
+		{"group", a.Group, b.Group, true},
+		{"consistency", cmp.Or(a.Consistency, "quorum"), cmp.Or(b.Consistency, "quorum"), true},
+		{"resolve", a.Resolve, b.Resolve, a.Resolve == "merge" || b.Resolve == "merge"},
+		{"table key", describeTableKey(a), describeTableKey(b), true},
+		{"r", a.R, b.R, false},
+		{"w", a.W, b.W, false},
+		{"dw", a.DW, b.DW, false},
+		{"sloppy", a.Sloppy, b.Sloppy, false},
+		{"backup", a.IsBackedUp(), b.IsBackedUp(), false},
+		{"ttl", a.TTL, b.TTL, false},
+	}
+}
+
+// formatSetting returns a value as text that is safe to print on a terminal.
+func formatSetting(value any) string {
+	text := cmp.Or(fmt.Sprint(value), "none")
+	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
+		return strconv.Quote(text)
+	}
+	return text
+}
+
 // describeSettingsDiff describes how the current settings of a bucket differ from the saved ones, or
 // returns "". immutable reports whether any of those settings is fixed once a bucket has held a
 // key.
 func describeSettingsDiff(current, saved api.Bucket) (differences string, immutable bool) {
-	if isLinearizable(current) || isLinearizable(saved) {
-		saved.Resolve = current.Resolve // it does not apply, although older backups have it
-	}
-	settings := []struct {
-		name      string
-		current   any
-		saved     any
-		immutable bool
-	}{
-		{"n", current.N, saved.N, true},
-		{"group", current.Group, saved.Group, true},
-		{"consistency", cmp.Or(current.Consistency, "quorum"), cmp.Or(saved.Consistency, "quorum"), true},
-		{"resolve", current.Resolve, saved.Resolve, current.Resolve == "merge" || saved.Resolve == "merge"},
-		{"table key", describeTableKey(current), describeTableKey(saved), true},
-		{"r", current.R, saved.R, false},
-		{"w", current.W, saved.W, false},
-		{"dw", current.DW, saved.DW, false},
-		{"sloppy", current.Sloppy, saved.Sloppy, false},
-		{"backup", current.IsBackedUp(), saved.IsBackedUp(), false},
-		{"ttl", current.TTL, saved.TTL, false},
-		{"index", strings.Join(current.Index, " "), strings.Join(saved.Index, " "), false},
-	}
-
+	indexes := settingPair{"index", strings.Join(current.Index, " "), strings.Join(saved.Index, " "), false}
 	var descriptions []string
-	for _, setting := range settings {
-		have := cmp.Or(fmt.Sprint(setting.current), "none")
-		want := cmp.Or(fmt.Sprint(setting.saved), "none")
-		if have != want {
-			descriptions = append(descriptions, fmt.Sprintf("%s=%s instead of %s", setting.name, have, want))
+	for _, setting := range append(pairSettings(current, saved), indexes) {
+		if setting.a != setting.b {
+			descriptions = append(descriptions, fmt.Sprintf("%s=%s instead of %s", setting.name, formatSetting(setting.a), formatSetting(setting.b)))
 			immutable = immutable || setting.immutable
 		}
 	}
 	return strings.Join(descriptions, ", "), immutable
+}
+
+// maxChangeText is the length in bytes after which the description of a change is cut off.
+const maxChangeText = 400
+
+// DescribeSettingsChange returns a text such as "ttl from 24h to 0s; dropped index email", or "" if
+// nothing has changed. Added indexes come last, because the settings still show them if the text is cut off.
+func DescribeSettingsChange(before, after api.Bucket) string {
+	var changes []string
+	for _, setting := range slices.Concat(pairSettings(before, after), pairTableSettings(before, after)) {
+		if setting.a != setting.b {
+			changes = append(changes, fmt.Sprintf("%s from %s to %s", setting.name, formatSetting(setting.a), formatSetting(setting.b)))
+		}
+	}
+	for _, index := range before.Index {
+		if !slices.Contains(after.Index, index) {
+			changes = append(changes, "dropped index "+formatSetting(index))
+		}
+	}
+	for _, index := range after.Index {
+		if !slices.Contains(before.Index, index) {
+			changes = append(changes, "added index "+formatSetting(index))
+		}
+	}
+
+	text := strings.Join(changes, "; ")
+	if len(text) > maxChangeText {
+		return strings.ToValidUTF8(text[:maxChangeText], "") + "…"
+	}
+	return text
+}
+
+// pairTableSettings pairs up the options of two DynamoDB tables that decide whether data is deleted. It
+// returns nil unless both buckets are tables.
+func pairTableSettings(a, b api.Bucket) []settingPair {
+	tableA, errA := schema.Decode(string(a.Table))
+	tableB, errB := schema.Decode(string(b.Table))
+	if errA != nil || errB != nil {
+		return nil
+	}
+	return []settingPair{
+		{"TTL attribute", tableA.TTLAttribute, tableB.TTLAttribute, false},
+		{"deletion protection", tableA.DeletionProtection, tableB.DeletionProtection, false},
+	}
 }
