@@ -1,11 +1,14 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
 
-	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/ops"
 )
+
+// changedSettings stands for an action whose text depends on what has changed.
+const changedSettings = "changed the settings (%s) of bucket"
 
 // operatorActions describes, by method and route pattern, the requests that appear in the event
 // history. The name of the affected bucket, user or backup follows the text.
@@ -22,9 +25,9 @@ var operatorActions = map[string]string{
 	"DELETE /v1/backups/{id}":          "requested the deletion of backup",
 	"DELETE /v1/jobs/{id}":             "cancelled a job",
 	"POST /v1/cluster/write-pauses":    "paused writes for a backup",
-	"PUT " + settingsPattern:           "changed the settings of bucket",
-	"PATCH " + settingsPattern:         "changed the settings of bucket",
-	"DELETE " + settingsPattern:        "reset the settings of bucket",
+	"PUT " + settingsPattern:           changedSettings,
+	"PATCH " + settingsPattern:         changedSettings,
+	"DELETE " + settingsPattern:        "dropped bucket",
 	"DELETE " + bucketPattern:          "deleted keys of bucket",
 	"POST " + importPattern:            "imported keys into bucket",
 	"POST " + userPattern:              "created user",
@@ -58,8 +61,11 @@ func (x *serverCall) recordOperatorAction() {
 		return
 	}
 
-	if x.Op == kv.DropBucketOp {
-		action = "dropped bucket"
+	// The change is part of the action, so that the history combines only equal changes.
+	if change := x.LogDetails.SettingsChange; change != "" {
+		action = fmt.Sprintf(changedSettings, change)
+	} else if action == changedSettings {
+		return // applications repeat their settings at every start
 	}
 	target := x.Bucket
 	if x.Op == "users" {

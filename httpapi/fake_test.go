@@ -494,7 +494,7 @@ func (s registry) Drop(ctx context.Context, bucket string, check func(request.Bu
 		}
 	}
 	s.f.mu.Unlock()
-	return s.Reset(ctx, bucket)
+	return s.Reset(ctx, bucket, check)
 }
 
 func (s registry) Update(ctx context.Context, bucket string, update func(request.Bucket) (request.Bucket, error)) error {
@@ -506,7 +506,11 @@ func (s registry) Update(ctx context.Context, bucket string, update func(request
 	return s.Set(ctx, bucket, updated)
 }
 
-func (s registry) Reset(ctx context.Context, bucket string) error {
+func (s registry) Reset(ctx context.Context, bucket string, check func(request.Bucket) error) error {
+	_, current := s.Resolve(bucket)
+	if err := check(current); err != nil {
+		return err
+	}
 	if err := s.Set(ctx, bucket, request.DefaultBucket); err != nil {
 		return err
 	}

@@ -43,7 +43,7 @@ func TestDescribedRequests(t *testing.T) {
 	v := c.validator
 	token := c.want(200, put("/v1/kv/b/k", "1")).Header.Get("Rondo-Context")
 	plain := map[string]string{
-		"id": "latest", "name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict",
+		"id": "latest", "name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict", "drop": "true",
 	}
 	// A schema cannot know which tokens were issued, how many partitions and sectors there are, which buckets
 	// have groups or indexes, or that large=true needs a batch with one restore.
@@ -76,7 +76,7 @@ func TestDescribedRequests(t *testing.T) {
 					case p.Name == "bucket" && (name == "If-Match" || name == "Idempotency-Key" ||
 						name == "If-None-Match" && method != http.MethodGet):
 						v = "registers"
-					case p.Name == "bucket" && name == "drop":
+					case p.Name == "bucket" && operation.OperationID == "deleteBucket":
 						v = "dropped" // the other requests need their buckets
 					case p.Name == "bucket" && p.Name != name && operation.OperationID == "patchBucket":
 						v = fmt.Sprint("patched", sent) // a patch must also suit the settings that it keeps

@@ -225,6 +225,7 @@ func testSettings(c *client) {
 		same(c.at(0, r), want)
 		same(c.at(0, get(path)), want)
 	}
+	c.at(0, put(path, defaults)) // unlike {}, these are settings of its own
 	a := c.at(0, get("/v1/buckets"))
 	assert.Contains(c.t, string(a.Body), `"`+bucket+`":{"n"`, "the bucket is not listed")
 	unset := fresh("unset-")
@@ -261,7 +262,8 @@ func testSettings(c *client) {
 	c.refused(put(path+"?x=1", "{}"), "unknown")
 	c.refused(put("/v1/buckets/a:b", "{}"), "may contain only")
 	c.want(405, Request{Method: "POST", Target: path})
-	same(c.at(0, del(path)), defaults)
+	c.refused(del(path), "drop=true")
+	same(c.at(0, put(path, "{}")), defaults)
 	same(c.at(0, get(path)), defaults)
 	// n is fixed once there is a key.
 	c.at(0, put("/v1/kv/"+bucket+"/k", "1"))

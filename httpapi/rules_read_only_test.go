@@ -61,7 +61,7 @@ func testReadOnly(c *client) {
 		del(path + "/there"),
 		del(path + "?all=true"),
 		put(settings, `{"ttl":"1h"}`),
-		del(settings),
+		del(settings + "?drop=true"),
 	} {
 		var p Problem
 		a := c.want(409, r)

@@ -2,10 +2,14 @@ package node
 
 import (
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
 )
 
 func TestConcurrentBucketPatchesAllApply(t *testing.T) {
@@ -38,11 +42,101 @@ func TestBucketPatchRules(t *testing.T) {
 			{`{"tll":null}`, "unknown field"},
 			{`{"ttl":""}`, "is empty"},
 			{`{"table":null}`, "cannot be patched"},
+			{`{"index":["z","a,b"]}`, `"index":["z","a,b"]`},
+			{`{"index":["c","z"]}`, `"index":["z","a,b","c"]`},
+			{`{"index":[]}`, `"index":["z","a,b","c"]`},
+			{`{"index":null}`, "drop_index"},
+			{`{"drop_index":null}`, "cannot be null"},
+			{`{"drop_index":[""]}`, "invalid_argument"},
+			{`{"index":["c"],"drop_index":["c"]}`, "in both"},
+			{`{"index":["d"],"drop_index":["a,b"]}`, `"index":["z","c","d"]`},
+			{`{"drop_index":["a,b"]}`, `"index":["z","c","d"]`},
 			{`{}`, "nothing to change"},
 		} {
 			assert.Contains(t, a.call("n2", http.MethodPatch, "buckets/b", step.patch, manager...).Body, step.want, step.patch)
 		}
 		a.do("wait 1s")
 		assert.Regexp(t, `user=manager .*"PATCH /v1/buckets".* outcome=ok`, a.s.log.String())
+	})
+}
+
+// settingsEvents returns the texts of the events about changed settings, newest first.
+func (a *apiTest) settingsEvents() (texts []string) {
+	var history api.Events
+	a.getJSON("n1", "events", &history)
+	for _, event := range history.Events {
+		if _, text, found := strings.Cut(event.Text, "changed the settings "); found {
+			texts = append(texts, text)
+		}
+	}
+	return texts
+}
+
+// Three versions of an application start at once, and then the oldest starts again.
+func TestConcurrentStartsKeepAllIndexes(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		var starts sync.WaitGroup
+		for node, indexes := range map[string]string{"n1": `["email"]`, "n2": `["email","city"]`, "n3": `["zip","email"]`} {
+			starts.Go(func() {
+				assert.Equal(t, "200", a.call(node, http.MethodPatch, "buckets/b?timeout=60s", `{"resolve":"merge","index":`+indexes+`}`).summary())
+			})
+		}
+		starts.Wait()
+		var settings api.Bucket
+		a.decode(a.ok("n1", http.MethodPatch, "buckets/b", `{"resolve":"merge","index":["email"]}`), &settings)
+		assert.ElementsMatch(t, []string{"email", "city", "zip"}, settings.Index)
+
+		events := strings.Join(a.settingsEvents(), "\n")
+		for _, change := range []string{"resolve from siblings to merge", "added index email", "added index city", "added index zip"} {
+			assert.Equal(t, 1, strings.Count(events, change), "%s in %s", change, events)
+		}
+	})
+}
+
+func TestAdviceOnImmutableSettingsLosesNothing(t *testing.T) {
+	withBucket(t, `{"group":"/","resolve":"lww","ttl":"24h","backup":false}`, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/d/1", "1")
+		const change = `{"index":["temp"]}`
+		assert.Contains(t, a.call("n1", http.MethodPut, "buckets/b", change).Detail, "send only those with PATCH /v1/buckets/")
+		assert.Contains(t, a.ok("n1", http.MethodPatch, "buckets/b", change).Body, `"resolve":"lww","ttl":"24h","group":"/","index":["temp"],"backup":false`)
+	})
+}
+
+func TestBucketDeleteNeedsDrop(t *testing.T) {
+	withBucket(t, `{"ttl":"24h","index":["email"]}`, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k", "1")
+		for _, path := range []string{"buckets/b", "buckets/b?drop=false"} {
+			refusal := a.call("n1", http.MethodDelete, path, "")
+			assert.Equal(t, "400 invalid_argument not_applied", refusal.summary())
+			assert.Contains(t, refusal.Detail, "DELETE /v1/buckets/b?drop=true")
+			assert.Contains(t, refusal.Detail, "PUT /v1/buckets/b {}")
+		}
+		a.wantPage("n1", "/v1/buckets/b", `"ttl":"24h","index":["email"]`)
+
+		a.ok("n1", http.MethodPut, "buckets/b", "{ }")
+		a.wantPage("n1", "/v1/buckets", `"buckets":{},"without_settings":["b"]`)
+		a.wantValue("n1", "kv/b/k", "1")
+		a.ok("n1", http.MethodDelete, "buckets/b?drop=true", "")
+		assert.Equal(t, http.StatusNotFound, a.call("n1", http.MethodGet, "kv/b/k", "").Status)
+	})
+}
+
+func TestSettingsEventsSayWhatChanged(t *testing.T) {
+	withBucket(t, `{"ttl":"24h","index":["email"]}`, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPatch, "buckets/b", `{"ttl":"1d","index":["email"],"drop_index":["city"]}`) // no change
+		a.ok("n1", http.MethodPatch, "buckets/b", `{"group":"\n"}`)
+		a.ok("n1", http.MethodPut, "buckets/b", `{"group":"\n","index":["a,b"]}`)
+		a.ok("n1", http.MethodPut, "buckets/b", `{}`)
+		require.ElementsMatch(t, []string{
+			`(ttl from 0s to 24h; added index email) of bucket b.`,
+			`(group from none to "\n") of bucket b.`,
+			`(ttl from 24h to 0s; dropped index email; added index a,b) of bucket b.`,
+			`(group from "\n" to none; dropped index a,b) of bucket b.`,
+		}, a.settingsEvents())
+
+		a.do("wait 1s")
+		long := strings.Repeat("é", 125)
+		a.ok("n1", http.MethodPatch, "buckets/b", `{"index":["a`+long+`","b`+long+`"]}`)
+		assert.Contains(t, a.settingsEvents()[0], "é…) of bucket b.")
 	})
 }

@@ -97,7 +97,7 @@ func TestProvisioningKeepsLaterChanges(t *testing.T) {
 		a.ok("n1", http.MethodPut, "users/shop", `{"grants":["write sessions"]}`)
 		a.ok("n1", http.MethodPut, "users/admin/password", `{}`)
 		a.ok("n1", http.MethodDelete, "buckets/orders?drop=true", "")
-		a.ok("n1", http.MethodDelete, "buckets/sessions", "")
+		a.ok("n1", http.MethodPut, "buckets/sessions", "{}")
 		a.ok("n1", http.MethodPut, "kv/carts/k", "1")
 
 		a.provision(a.s.hosts[2], secondProvisioning)
@@ -174,8 +174,8 @@ func TestInvalidBucketsAreProtected(t *testing.T) {
 		a.wantValue("n1", "kv/used/k", "1")
 		assert.Equal(t, http.StatusConflict, a.call("n1", http.MethodPut, "kv/orders/k", "1").Status)
 
-		a.wantPage("n2", "/v1/cluster/health", "PUT /v1/buckets/manual")
-		a.ok("n1", http.MethodPut, "buckets/manual", "{}")
+		a.wantPage("n2", "/v1/cluster/health", "PATCH /v1/buckets/manual")
+		a.ok("n1", http.MethodPatch, "buckets/manual", `{"resolve":"siblings"}`)
 		a.ok("n1", http.MethodPut, "kv/manual/k", "1")
 
 		a.reprovision(a.s.hosts[0], firstProvisioning)

@@ -114,7 +114,7 @@ func TestRevokedUserChangesNothingThroughStaleNode(t *testing.T) {
 		{"DELETE", "users/eve", ""},
 		{"PUT", "buckets/b", linearizableSettings},
 		{"PATCH", "buckets/b", `{"ttl":"1h"}`},
-		{"DELETE", "buckets/b", ""},
+		{"PUT", "buckets/b", "{}"},
 		{"DELETE", "buckets/b?drop=true", ""},
 		{"POST", "DynamoDB_20120810.CreateTable", table},
 		{"POST", "cluster/ring", `{"set":{"n2":{"weight":2}}}`},

@@ -102,7 +102,7 @@ type memNode struct {
 	cluster      *cluster
 	store        *memStore
 	membership   *memMembership
-	buckets      *bucket.Registry
+	buckets      testRegistry
 	coordinator  *Coordinator
 	events       *eventLog
 	incarnation  vclock.Actor
@@ -197,7 +197,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 		}
 		node.events = &eventLog{events: map[Event]int{}, calls: map[string]int{}}
 		c.nodes[id] = node
-		node.buckets, err = bucket.NewRegistry(bucket.Config{
+		node.buckets.Registry, err = bucket.NewRegistry(bucket.Config{
 			Membership: node.membership, Agreement: node,
 		})
 		require.NoError(t, err)
@@ -271,7 +271,7 @@ func nodeID(i int) ring.NodeID { return ring.NodeID(fmt.Sprintf("%032x", i)) }
 func (n *memNode) start(config Config) {
 	n.incarnation++
 	config.Local, config.Peers, config.Membership, config.Buckets = n.store, n, n.membership,
-		n.buckets
+		n.buckets.Registry
 	config.Observer, config.Incarnation = n.events, n.incarnation
 	if config.Logger == nil {
 		config.Logger = n.cluster.logger.With("on", n.name())
@@ -704,4 +704,15 @@ func (c remoteContext) Value(key any) any {
 		return nil
 	}
 	return value
+}
+
+// testRegistry has shorthands for changes that do not depend on the current settings.
+type testRegistry struct{ *bucket.Registry }
+
+func (r testRegistry) Set(ctx context.Context, name string, settings request.Bucket) error {
+	return r.Update(ctx, name, func(request.Bucket) (request.Bucket, error) { return settings, nil })
+}
+
+func (r testRegistry) Reset(ctx context.Context, name string) error {
+	return r.Registry.Reset(ctx, name, func(request.Bucket) error { return nil })
 }

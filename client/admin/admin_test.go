@@ -65,7 +65,7 @@ func TestCalls(t *testing.T) {
 		{func() (any, error) { return Buckets(ctx, c) }, "GET /v1/buckets", "{}"},
 		{func() (any, error) { return Bucket(ctx, c, "b") }, "GET /v1/buckets/b", "{}"},
 		{func() (any, error) { return SetBucket(ctx, c, "b", api.Bucket{N: 1, DW: "0", Resolve: "lww"}) }, `PUT /v1/buckets/b {"n":1,"dw":0,"sloppy":false,"resolve":"lww"}`, "{}"},
-		{func() (any, error) { return nil, ResetBucket(ctx, c, "b") }, "DELETE /v1/buckets/b", "{}"},
+		{func() (any, error) { return nil, ResetBucket(ctx, c, "b") }, "PUT /v1/buckets/b {}", "{}"},
 		{func() (any, error) { return Ring(ctx, c) }, "GET /v1/cluster/ring", "{}"},
 		{func() (any, error) { return ChangeRing(ctx, c, change, true) }, `POST /v1/cluster/ring?timeout=30s {"add":["n4"],"replace":[{"old":"n2","new":"n5"}],"set":{"n1":{"weight":2,"zone":""}},"dry_run":true}`, "{}"},
 		{func() (any, error) { return CancelRingChange(ctx, c) }, "DELETE /v1/cluster/ring/change?timeout=30s", `{"ring":9}`},

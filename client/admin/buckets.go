@@ -22,7 +22,8 @@ func Bucket(ctx context.Context, c *client.Client, bucket string) (*api.BucketSe
 	return get[api.BucketSettings](ctx, c, bucketsPath+"/"+url.PathEscape(bucket))
 }
 
-// SetBucket replaces the settings of a bucket, and returns the effective settings.
+// SetBucket replaces all settings of a bucket, and returns the effective settings. It drops the indexes
+// that settings lacks, so applications should use Client.ConfigureBucket.
 func SetBucket(ctx context.Context, c *client.Client, bucket string, settings api.Bucket) (*api.BucketSettings, error) {
 	request := client.Request{Method: http.MethodPut, Path: bucketsPath + "/" + url.PathEscape(bucket)}
 	return do[api.BucketSettings](ctx, c, request, settings)
@@ -39,7 +40,8 @@ func RestoreBucketSettings(ctx context.Context, c *client.Client, bucket string,
 }
 
 // PatchBucket atomically changes some settings of a bucket, and returns the effective settings. The
-// keys of changes are the JSON field names of api.Bucket. A nil value selects the default.
+// keys of changes are the JSON field names of api.Bucket. A nil value selects the default. "index"
+// lists indexes to add, and "drop_index" those to drop.
 func PatchBucket(ctx context.Context, c *client.Client, bucket string, changes map[string]any) (*api.BucketSettings, error) {
 	request := client.Request{Method: http.MethodPatch, Path: bucketsPath + "/" + url.PathEscape(bucket)}
 	return do[api.BucketSettings](ctx, c, request, changes)
@@ -47,7 +49,7 @@ func PatchBucket(ctx context.Context, c *client.Client, bucket string, changes m
 
 // ResetBucket resets a bucket to the default settings. It does not delete any keys.
 func ResetBucket(ctx context.Context, c *client.Client, bucket string) error {
-	request := client.Request{Method: http.MethodDelete, Path: bucketsPath + "/" + url.PathEscape(bucket)}
+	request := client.Request{Method: http.MethodPut, Path: bucketsPath + "/" + url.PathEscape(bucket), Body: []byte("{}")}
 	return c.Do(ctx, request, nil)
 }
 

@@ -138,6 +138,8 @@ type LogDetails struct {
 	Forced bool
 	// RingEffect summarizes what a ring change does to regions and nodes.
 	RingEffect string
+	// SettingsChange says which settings of Bucket the request changes, and how; "" if none.
+	SettingsChange string
 	// ReplicasAsked is when an operation on one key was passed to the coordinator.
 	ReplicasAsked time.Time
 	// Replicas has the result of each replica, if a full receipt was collected.

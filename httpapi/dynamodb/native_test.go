@@ -114,15 +114,16 @@ func TestBucketSettingsOfATable(t *testing.T) {
 	c.ok("UpdateTable", createIndex("g:S"))
 
 	c.rondoOK("buckets", "set", c.table, "--index", "g", "--index", "extra")
-	output, _ := c.rondo("buckets", "set", c.table, "--index", "extra")
+	output, _ := c.rondo("buckets", "set", c.table, "--drop-index", "g")
 	wantContains(t, output, `needs the index "g"`)
 	output, _ = c.rondo("buckets", "set", c.table, "--ttl", "1h")
 	wantContains(t, output, "cannot have a default ttl")
 	wantContains(t, c.native(http.MethodPut, "/v1/buckets/$T", `{"consistency":"linearizable","group":"/"}`).body, "is a DynamoDB table")
-	wantContains(t, c.native(http.MethodDelete, "/v1/buckets/$T", "").body, "is a DynamoDB table")
+	wantContains(t, c.native(http.MethodPut, "/v1/buckets/$T", "{}").body, "is a DynamoDB table")
 
 	c.ok("UpdateTimeToLive", enableTTL)
 	wantContains(t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""), `"index":["expires","extra","g"]`)
+	wantContains(t, c.nativeOK(http.MethodGet, "/v1/events?limit=1000", ""), "(TTL attribute from none to expires; added index expires)")
 	wantContains(t, c.ok("DescribeTable", ""), "by-g")
 	c.ok("DeleteTable", "")
 }

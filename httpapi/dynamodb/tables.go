@@ -216,7 +216,12 @@ func (x *operationCall) changeTable(nameOrARN string, change func(*schema.Table)
 			return current, err
 		}
 		changed = definition
-		return definition.ApplyTo(current, obsolete)
+		updated, err := definition.ApplyTo(current, obsolete)
+		if err != nil {
+			return current, err
+		}
+		kv.NoteSettingsChange(x.Call, current, updated)
+		return updated, nil
 	})
 	if err != nil {
 		return nil, err

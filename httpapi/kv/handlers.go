@@ -47,9 +47,8 @@ type Buckets interface {
 	// Every request calls it, so it must not take a lock.
 	Resolve(name string) (id string, settings request.Bucket)
 	All() map[string]request.Bucket
-	Set(ctx context.Context, name string, settings request.Bucket) error
 	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
-	Reset(ctx context.Context, name string) error
+	Reset(ctx context.Context, name string, check func(current request.Bucket) error) error
 	Drop(ctx context.Context, name string, check func(current request.Bucket) error) error
 }
 

@@ -59,41 +59,89 @@ func ParseSettings(body []byte) (request.Bucket, error) {
 	return validateSettings(input)
 }
 
-// settingsPatch holds new values of settings by their names in JSON. nil selects the default.
-type settingsPatch map[string]json.RawMessage
+// settingsPatch is a change of some settings. Indexes are added and dropped by name, so that a client
+// cannot remove one that it does not know of.
+type settingsPatch struct {
+	values      map[string]json.RawMessage // the other settings, by their names in JSON; nil selects the default
+	addIndexes  []string
+	dropIndexes []string
+}
 
-func parseSettingsPatch(body []byte) (settingsPatch, error) {
+// patchBody declares the fields that the body of a PATCH may have.
+type patchBody struct {
+	api.Bucket
+	DropIndex []string `json:"drop_index"`
+}
+
+func parseSettingsPatch(body []byte) (*settingsPatch, error) {
 	const usage = `give the settings to change, with null for a default, as in {"w":"all","ttl":null}`
-	patch, err := call.DecodeMergePatch[api.Bucket](body, usage)
+	values, err := call.DecodeMergePatch[patchBody](body, usage)
 	if err != nil {
 		return nil, err
 	}
-	if len(patch) == 0 {
+	if len(values) == 0 {
 		return nil, problem.Invalid("nothing to change: %s", usage)
 	}
-	if _, present := patch["table"]; present {
+	if _, present := values["table"]; present {
 		return nil, problem.Invalid("table cannot be patched: use CreateTable or UpdateTable of DynamoDB's API")
 	}
-	return patch, nil
+
+	add, addErr := takeIndexList(values, "index")
+	drop, dropErr := takeIndexList(values, "drop_index")
+	if err := cmp.Or(addErr, dropErr); err != nil {
+		return nil, err
+	}
+	for _, index := range add {
+		if slices.Contains(drop, index) {
+			return nil, problem.Invalid("%s is in both index and drop_index: either add or drop it", problem.QuoteInput(index))
+		}
+	}
+	return &settingsPatch{values: values, addIndexes: add, dropIndexes: drop}, nil
+}
+
+// takeIndexList removes a list of indexes from the fields of a patch, and validates it.
+func takeIndexList(values map[string]json.RawMessage, name string) ([]string, error) {
+	value, present := values[name]
+	if !present {
+		return nil, nil
+	}
+	if value == nil {
+		return nil, problem.Invalid(`%s cannot be null: name the indexes to drop, as in {"drop_index":["email"]}, or omit it to keep them`, name)
+	}
+	delete(values, name)
+
+	var indexes []string
+	if err := json.Unmarshal(value, &indexes); err != nil {
+		return nil, err
+	}
+	_, err := encodeIndexDefinitions(indexes)
+	return indexes, err
 }
 
 // applyTo returns the patched and validated settings. If the patch lowers w below dw, and does not
 // mention dw, that is lowered too.
-func (p settingsPatch) applyTo(current request.Bucket) (request.Bucket, error) {
-	var merged settingsPatch
+func (p *settingsPatch) applyTo(current request.Bucket) (request.Bucket, error) {
+	var merged map[string]json.RawMessage
 	if err := convertJSON(formatSettings(current), &merged); err != nil {
 		return request.Bucket{}, err
 	}
-	maps.Copy(merged, p)
+	maps.Copy(merged, p.values)
 	maps.DeleteFunc(merged, func(_ string, value json.RawMessage) bool { return value == nil })
 
 	input := defaultInput()
 	if err := convertJSON(merged, &input); err != nil {
 		return request.Bucket{}, err
 	}
-	_, setsDW := p["dw"]
+	_, setsDW := p.values["dw"]
 	if !setsDW && input.DW.Count(input.N) > input.W.Count(input.N) {
 		input.DW = input.W
+	}
+
+	input.Index = slices.DeleteFunc(input.Index, func(index string) bool { return slices.Contains(p.dropIndexes, index) })
+	for _, index := range p.addIndexes {
+		if !slices.Contains(input.Index, index) {
+			input.Index = append(input.Index, index)
+		}
 	}
 	return validateSettings(input)
 }

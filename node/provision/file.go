@@ -241,7 +241,7 @@ func (p *parser) parseBucket(name, definition *yaml.Node) error {
 			return p.errorAt(key, "a DynamoDB table cannot be provisioned: use CreateTable")
 		}
 		if !isBucketSetting(key.Value) {
-			return p.errorAt(key, "bucket %s: unknown field in column %d: use the settings of PUT /v1/buckets/BUCKET", name.Value, key.Column)
+			return p.errorAt(key, "bucket %s: unknown field in column %d: use the settings in docs/api/buckets.md", name.Value, key.Column)
 		}
 		var decoded any
 		if err := value.Decode(&decoded); err != nil {

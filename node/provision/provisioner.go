@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -167,7 +168,7 @@ func (p *Provisioner) apply(ctx context.Context) (failures []string, err error) 
 		case err == nil || errors.Is(err, errNothingToDo):
 			existing = append(existing, name)
 		case errors.Is(err, errInvalidEntry) || p.ready.Load():
-			failures = append(failures, fmt.Sprintf("bucket %s is not provisioned: %v; requests for its keys are refused until it has settings, from the file or from PUT /v1/buckets/%s", name, err, name))
+			failures = append(failures, fmt.Sprintf("bucket %s is not provisioned: %v; requests for its keys are refused until it has settings, from the file or from PATCH /v1/buckets/%s", name, err, name))
 		default:
 			return nil, fmt.Errorf("bucket %s: %w", name, err) // probably temporary, so its users wait
 		}
@@ -307,12 +308,18 @@ func (p *Provisioner) logOutcome(before *ledger) error {
 	return p.logDifferences(applied)
 }
 
+// withSortedIndexes makes settings comparable. The order of indexes has no effect, and a PATCH cannot change it.
+func withSortedIndexes(settings request.Bucket) request.Bucket {
+	settings.Index = strings.Join(slices.Sorted(strings.SplitSeq(settings.Index, "\n")), "\n")
+	return settings
+}
+
 // logDifferences warns of each declaration that is in the ledger but not in effect, so that none is
 // ignored silently.
 func (p *Provisioner) logDifferences(applied *ledger) error {
 	log := p.config.Logger
 	for name, declared := range p.config.Spec.buckets {
-		if declared != nil && applied.Buckets[name].Done && p.config.Buckets.Entry(name).Settings != *declared {
+		if declared != nil && applied.Buckets[name].Done && withSortedIndexes(p.config.Buckets.Entry(name).Settings) != withSortedIndexes(*declared) {
 			log.Warn("a bucket was dropped or differs from --provision-file (RONDO_PROVISION_FILE), and stays as it is: update the file, or use PATCH /v1/buckets/BUCKET", "bucket", name)
 		}
 	}

@@ -32,19 +32,11 @@ const (
 // errConcurrentChange means that another change came between the steps of this one, which restarts.
 var errConcurrentChange = errors.New("the bucket or the ring was changed concurrently")
 
-// Set changes the settings of a bucket. It returns nil once the members have agreed, and the live
-// nodes have the settings or have had time to get them. Storage settings can change only if the
-// bucket has never held a key, which enough owners of each partition must confirm. The settings of
-// a table must include its current schema. Errors are of type *request.Error, with an outcome.
-func (r *Registry) Set(ctx context.Context, name string, settings request.Bucket) error {
-	if err := checkSettings(name, settings); err != nil {
-		return err
-	}
-	return r.changeSettings(ctx, name, replaceWith(Entry{Settings: settings}))
-}
-
-// Update is like Set, but derives the new settings from those that they replace, so that concurrent
-// changes are not lost. It can also change the schema of a table.
+// Update changes the settings of a bucket. It derives them from those that they replace, so that
+// concurrent changes are not lost. It returns nil once the members have agreed, and the live nodes have
+// the settings or have had time to get them. Storage settings can change only if the bucket has never
+// held a key, which enough owners of each partition must confirm. Errors are of type *request.Error,
+// with an outcome.
 //
 // update may be called several times, but at most one of its results takes effect. After a success,
 // that is the last one. Its errors are returned unchanged.
@@ -68,15 +60,17 @@ func checkSettings(name string, settings request.Bucket) error {
 	return nil
 }
 
-// Reset resets a bucket to the default settings, under the same rules as Set. It does not delete the
-// bucket's keys.
-func (r *Registry) Reset(ctx context.Context, name string) error {
-	return r.changeSettings(ctx, name, replaceWith(defaultEntry))
+// Reset is like an Update to the default settings, but also frees the space of the bucket's own. It
+// deletes no keys. check is as for Drop.
+func (r *Registry) Reset(ctx context.Context, name string, check func(current request.Bucket) error) error {
+	return r.changeSettings(ctx, name, func(current request.Bucket) (Entry, error) {
+		return defaultEntry, check(current)
+	})
 }
 
 // Drop removes a bucket with its keys and settings. When it returns nil, no quorum serves the keys,
 // and the name refers to an empty bucket with the default settings. Each node deletes its replicas
-// later. Enough owners of each partition must be reachable. Errors are as for Set.
+// later. Enough owners of each partition must be reachable. Errors are as for Update.
 //
 // The bucket is dropped only if check accepts the settings that it has at that moment. check may be
 // called several times. Its errors are returned unchanged.
@@ -93,17 +87,6 @@ func (r *Registry) Drop(ctx context.Context, name string, check func(current req
 
 // settingsChange returns the entry with the settings that are to replace the current ones.
 type settingsChange func(current request.Bucket) (Entry, error)
-
-// replaceWith returns the change that replaces all settings. It refuses to alter or remove the schema
-// of a table, without which its keys cannot be interpreted.
-func replaceWith(wanted Entry) settingsChange {
-	return func(current request.Bucket) (Entry, error) {
-		if current.Table != "" && wanted.Settings.Table != current.Table {
-			return Entry{}, request.Reject(api.CodeConflict, `this bucket is a DynamoDB table: repeat its current "table" setting, or use PATCH; change the table with UpdateTable, or delete it with DeleteTable or DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)`)
-		}
-		return wanted, nil
-	}
-}
 
 // changeSettings replaces the settings in the entry of a bucket.
 func (r *Registry) changeSettings(ctx context.Context, name string, change settingsChange) error {
@@ -286,7 +269,7 @@ func (r *Registry) planCreation(ctx context.Context, name string, old, wanted En
 		return Entry{}, bucketUsedError("a bucket that has held a key, deleted or not, cannot become a table: use another name, or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)")
 	}
 	if held {
-		return Entry{}, bucketUsedError("n, group, resolve=merge and consistency=linearizable are fixed once the bucket has held a key, deleted or not: repeat them if you change other settings; or set them for a new bucket, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW); or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)")
+		return Entry{}, bucketUsedError("n, group, resolve=merge and consistency=linearizable are fixed once the bucket has held a key, deleted or not: to change other settings, send only those with PATCH /v1/buckets/BUCKET (rondo buckets set); or set these four for a new bucket, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW); or delete this bucket with DELETE /v1/buckets/BUCKET?drop=true (rondo buckets drop)")
 	}
 	if e := checkEnoughOwnersResponded(layout, old.Settings.N, unreachable, "cannot set n, group, resolve=merge or consistency=linearizable, because they may hold keys of the bucket"); e != nil {
 		return Entry{}, e
@@ -393,7 +376,7 @@ func (r *Registry) encodeWithEntry(layout *ring.Layout, name string, entry Entry
 	if keepsSettings || len(encoded) <= max(len(before), ring.MaxSettings-roomForMarks) {
 		return encoded, nil
 	}
-	e := request.Reject(api.CodeConflict, "the settings of all buckets and tables are limited to %d MiB, and there is no room for more: delete a table, reset the settings of a bucket that does not need them, or reuse the name of a dropped bucket", ring.MaxSettings>>20)
+	e := request.Reject(api.CodeConflict, "the settings of all buckets and tables are limited to %d MiB, and there is no room for more: delete a table, reset the settings of a bucket that does not need them with PUT /v1/buckets/BUCKET {} (rondo buckets reset), or reuse the name of a dropped bucket", ring.MaxSettings>>20)
 	e.Err = request.ErrSettingsFull
 	return nil, e
 }

@@ -3,7 +3,7 @@
 // the ring and the settings of one layout.
 //
 //	registry.go     Registry: lock-free reads of the settings
-//	change.go       Set, Update, Reset and Drop, and waiting for a change in progress
+//	change.go       Update, Reset and Drop, and waiting for a change in progress
 //	generations.go  which generations of a bucket have ended
 //	hidden.go       the internal buckets of transactions
 //	encoding.go     the format in which a layout stores the settings

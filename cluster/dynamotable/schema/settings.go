@@ -123,7 +123,7 @@ func (t *Table) CheckSettings(settings request.Bucket) error {
 	definitions := fields.SplitDefinitions(settings.Index)
 	for _, needed := range t.FieldIndexes() {
 		if !slices.Contains(definitions, needed) {
-			return item.Errorf("this DynamoDB table needs the index %q: keep it in the list, or remove it with UpdateTable or UpdateTimeToLive", needed)
+			return item.Errorf("this DynamoDB table needs the index %q: keep it, or remove it with UpdateTable or UpdateTimeToLive", needed)
 		}
 	}
 	return nil

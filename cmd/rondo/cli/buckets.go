@@ -168,6 +168,7 @@ const bucketSetExamples = `  rondo buckets set sessions --resolve lww --w one --
   rondo buckets set carts --consistency local
   rondo buckets set messages --group /
   rondo buckets set customers --index email --index customer,created
+  rondo buckets set customers --drop-index email
   rondo buckets set locks --consistency linearizable`
 
 func newBucketSetCommand(s *shell.Session) *cobra.Command {
@@ -195,10 +196,12 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		"ttl":         flags.String("ttl", "0", "default `TTL` of new values, such as 24h, at least 1s; 0 means no expiry; existing values are not affected"),
 		"group":       flags.String("group", "", "`DELIMITER` of key groups, such as /: keys with the same text before it are stored together and sorted; \"\" disables groups"),
 		"backup":      flags.Bool("backup", true, "include the keys in backups; with --backup=false, backups have only the settings"),
-		"index":       flags.StringArray("index", nil, "JSON `FIELDS` of a secondary index, such as email, address.city or customer,created; repeat the flag for every index that the bucket should have"),
+		"index":       flags.StringArray("index", nil, "JSON `FIELDS` of a secondary index to add, such as email, address.city or customer,created; repeat the flag to add several"),
 	}
-	flags.Bool("no-indexes", false, "remove all secondary indexes")
+	dropIndexes := flags.StringArray("drop-index", nil, "`FIELDS` of a secondary index to drop; repeat the flag to drop several")
+	dropAll := flags.Bool("no-indexes", false, "drop all secondary indexes")
 	cmd.MarkFlagsMutuallyExclusive("index", "no-indexes")
+	cmd.MarkFlagsMutuallyExclusive("drop-index", "no-indexes")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		name := args[0]
@@ -206,6 +209,16 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if *dropAll || len(*dropIndexes) > 0 {
+			changes["drop_index"], err = indexesToDrop(cmd.Context(), c, name, *dropIndexes)
+			if err != nil {
+				return err
+			}
+		}
+		if len(changes) == 0 {
+			return shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --backup, --index, --drop-index, --no-indexes"))
+		}
+
 		updated, err := admin.PatchBucket(cmd.Context(), c, name, changes)
 		if err != nil {
 			return err
@@ -218,17 +231,30 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 	return cmd
 }
 
+// indexesToDrop returns the named indexes, or all of the bucket if none is named. It fails for a
+// misspelled name, which the API would accept.
+func indexesToDrop(ctx context.Context, c *client.Client, bucket string, named []string) ([]string, error) {
+	current, err := admin.Bucket(ctx, c, bucket)
+	if err != nil {
+		return nil, err
+	}
+	if len(named) == 0 {
+		return append([]string{}, current.Index...), nil // encoded as [], not as null
+	}
+	for _, index := range named {
+		if !slices.Contains(current.Index, index) {
+			err := fmt.Errorf("nothing was changed: bucket %s has no index %q; it has %s", bucket, index, cmp.Or(strings.Join(current.Index, " and "), "none"))
+			return nil, shell.ErrorWithExitCode(shell.ExitNotFound, err, "")
+		}
+	}
+	return named, nil
+}
+
 // changedSettings returns a patch with the values of the flags that were given on the command
 // line. flagValues maps the name of each flag to a pointer to its value.
 func changedSettings(flags *pflag.FlagSet, flagValues map[string]any) (map[string]any, error) {
 	changes := maps.Clone(flagValues)
 	maps.DeleteFunc(changes, func(name string, _ any) bool { return !flags.Changed(name) })
-	if flags.Lookup("no-indexes").Value.String() == "true" {
-		changes["index"] = []string{}
-	}
-	if len(changes) == 0 {
-		return nil, shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --backup, --index, --no-indexes"))
-	}
 	if flags.Changed("consistency") {
 		if err := expandConsistencyFlag(changes, flags.Lookup("consistency").Value.String()); err != nil {
 			return nil, shell.UsageError(err)
@@ -283,7 +309,8 @@ func warnIfTooFewMembers(ctx context.Context, s *shell.Session, c *client.Client
 	}
 }
 
-const bucketResetHelp = `Reset a bucket to the default settings. Its keys are not deleted.`
+const bucketResetHelp = `Reset a bucket to the default settings, without a TTL or indexes. Its keys are
+not deleted.`
 
 const bucketResetExamples = `  rondo buckets reset sessions`
 

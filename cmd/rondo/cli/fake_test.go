@@ -433,6 +433,9 @@ func (f *fake) bucket(w http.ResponseWriter, r *http.Request, name string, body 
 			settings.Resolve = ""
 		}
 		f.buckets[name], _ = json.Marshal(settings)
+		if string(body) == "{}" {
+			delete(f.buckets, name)
+		}
 	case "DELETE":
 		delete(f.buckets, name)
 	}

@@ -239,7 +239,7 @@ func TestBuckets(t *testing.T) {
 
 	c := connect(t)
 	expect(c.ListBucketsWithResponse(t.Context(), nil))(t, 200)
-	expect(c.DeleteBucketWithResponse(t.Context(), "sessions", &DeleteBucketParams{Drop: new(true), Timeout: patience}))(t, 200)
+	expect(c.DeleteBucketWithResponse(t.Context(), "sessions", &DeleteBucketParams{Drop: true, Timeout: patience}))(t, 200)
 	get(t, "sessions", "k", 404)
 }
 
