@@ -27,15 +27,15 @@ type BucketConfig struct {
 	Consistency string        `json:"consistency,omitzero"` // api.Linearizable
 	TTL         time.Duration `json:"-"`                    // at least 1 s, or NoExpiry
 	Group       string        `json:"group,omitzero"`
-	Index       []string      `json:"index,omitzero"` // replaces all indexes; an empty slice removes them
+	Index       []string      `json:"index,omitzero"` // indexes to add; see DropIndex
 	Backup      *bool         `json:"backup,omitzero"`
 }
 
 // ConfigureBucket changes the settings of a bucket, and returns all of them. It needs the manage grant.
-// Repeating it changes nothing, so an application can call it whenever it starts.
+// It never drops an index, and repeating it changes nothing, so an application can call it whenever it starts.
 //
 // N, Group, Consistency and Resolve "merge" must be set before the first write to the bucket.
-// ConfigureBucket, DropBucket and DeletePrefix refuse all Options.
+// ConfigureBucket, DropIndex, DropBucket and DeletePrefix refuse all Options.
 func (c *Client) ConfigureBucket(ctx context.Context, bucket string, config BucketConfig) (*api.BucketSettings, error) {
 	if err := cmp.Or(c.options.rejectAll("ConfigureBucket"), checkTTL("BucketConfig.TTL", config.TTL)); err != nil {
 		return nil, err
@@ -57,6 +57,20 @@ func (c *Client) ConfigureBucket(ctx context.Context, bucket string, config Buck
 		return nil, err
 	}
 	return settings, nil
+}
+
+// DropIndex removes a secondary index, such as "customer,created". It needs the manage grant. Dropping an
+// index that the bucket does not have is not an error.
+func (c *Client) DropIndex(ctx context.Context, bucket, index string) error {
+	if err := c.options.rejectAll("DropIndex"); err != nil {
+		return err
+	}
+	body, err := json.Marshal(map[string][]string{"drop_index": {index}})
+	if err != nil {
+		return invalidArgument(fmt.Sprintf("encode the index: %v", err))
+	}
+	r := Request{Method: http.MethodPatch, Path: bucketsPath + url.PathEscape(bucket), Timed: true, Body: body}
+	return c.Do(ctx, r, nil)
 }
 
 // DropBucket permanently removes a bucket with its keys and settings. It needs the manage grant. Dropping

@@ -156,6 +156,7 @@ class Client:
     find_page = _call(AsyncClient.find_page)
     watch = _iterate(AsyncClient.watch)
     configure_bucket = _call(AsyncClient.configure_bucket)
+    drop_index = _call(AsyncClient.drop_index)
     drop_bucket = _call(AsyncClient.drop_bucket)
     delete_prefix = _call(AsyncClient.delete_prefix)
 

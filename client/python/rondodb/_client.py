@@ -702,6 +702,7 @@ class AsyncClient:
 
         Repeating it changes nothing, so an application can call it whenever it starts. n, group,
         consistency and resolve="merge" must be set before the first write to the bucket.
+        index only adds indexes; see drop_index.
         """
         settings = {
             "consistency": consistency,
@@ -723,6 +724,11 @@ class AsyncClient:
             )
         body = encode_json(changes)
         return await self._send(Request("PATCH", bucket_path(bucket, "buckets"), {}, body=body))
+
+    async def drop_index(self, bucket: str, index: str) -> None:
+        """Remove a secondary index, if the bucket has it. It needs the manage grant."""
+        body = encode_json({"drop_index": [index]})
+        await self._send(Request("PATCH", bucket_path(bucket, "buckets"), {}, body=body))
 
     async def drop_bucket(self, bucket: str) -> None:
         """Permanently remove a bucket with its keys and settings. It needs the manage grant."""

@@ -46,6 +46,11 @@ export async function configureBucket(transport: Transport, call: Call, bucket: 
   return (await transport.send<BucketSettings>(request, call)).body;
 }
 
+export async function dropIndex(transport: Transport, call: Call, bucket: string, index: string): Promise<void> {
+  const { body } = encodeValue({ drop_index: [index] });
+  await transport.send({ method: "PATCH", target: `/v1/buckets/${checkBucket(bucket)}?`, readOnly: false, body }, call);
+}
+
 export async function dropBucket(transport: Transport, call: Call, bucket: string): Promise<void> {
   await transport.send({ method: "DELETE", target: `/v1/buckets/${checkBucket(bucket)}?drop=true`, readOnly: false }, call);
 }

@@ -1,5 +1,5 @@
 import { type BatchResult, MAX_BATCH, runBatch } from "./batch.js";
-import { type BucketSettings, configureBucket, deletePrefix, dropBucket } from "./buckets.js";
+import { type BucketSettings, configureBucket, deletePrefix, dropBucket, dropIndex } from "./buckets.js";
 import { escapeKey, keyText, prefixQuery, targetOf } from "./encoding.js";
 import { type Entry, EXISTS, type Key, NO_CONTEXT, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
 import { aborted, asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
@@ -311,13 +311,19 @@ export class Client {
 
   /**
    * Changes the given settings of a bucket, and returns all of them. It needs the manage grant. Repeating it
-   * changes nothing, so an application can call it whenever it starts.
+   * changes nothing, and it never drops an index, so an application can call it whenever it starts.
    *
    * n, group, consistency and resolve "merge" must be set before the first write to the bucket.
    */
   async configureBucket(bucket: string, config: BucketConfig, options: CallOptions = {}): Promise<BucketSettings> {
     checkOptions(options, SUPPORTED.call);
     return configureBucket(this.#transport, this.#newCall(options), bucket, config);
+  }
+
+  /** Removes a secondary index, if the bucket has it. It needs the manage grant. */
+  async dropIndex(bucket: string, index: string, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, SUPPORTED.call);
+    await dropIndex(this.#transport, this.#newCall(options), bucket, index);
   }
 
   /** Permanently removes a bucket with its keys and settings. It needs the manage grant. */

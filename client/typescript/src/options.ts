@@ -146,7 +146,7 @@ export interface BucketConfig {
   ttlMs?: number;
   /** The delimiter of key groups, such as "/". */
   group?: string;
-  /** Replaces all secondary indexes. */
+  /** Secondary indexes to add. The bucket keeps those that it has; see dropIndex. */
   index?: readonly string[];
   n?: number;
   r?: Level;

@@ -108,6 +108,21 @@ func (s *scenario) buckets() {
 	assert.Equal(s, []string{"a,b"}, settings.Index)
 	assert.Equal(s, "1h", settings.TTL)
 
+	wantIndexes := func(want ...string) {
+		settings, err := admin.Bucket(s.Context(), direct, bucket)
+		require.NoError(s, err)
+		assert.Equal(s, want, settings.Index)
+		assert.Equal(s, "1h", settings.TTL)
+	}
+	// A new version of the application starts, and then an instance of the old one.
+	s.do(Command{Op: "configure_bucket", Bucket: bucket, Settings: Settings{Index: []string{"c", "a,b"}}})
+	s.do(Command{Op: "configure_bucket", Bucket: bucket, Settings: Settings{Index: []string{"a,b"}}})
+	wantIndexes("a,b", "c")
+	for range 2 {
+		s.do(Command{Op: "drop_index", Bucket: bucket, By: "a,b"})
+		wantIndexes("c")
+	}
+
 	for _, key := range []string{"a/1", "a/2", "b/1"} {
 		s.do(Command{Op: "put", Bucket: bucket, Key: []byte(key)})
 	}

@@ -89,6 +89,8 @@ func (d *driver) execute(c command) (reply, error) {
 		ttl := time.Duration(c.Settings.TTLMS) * time.Millisecond
 		_, err := db.ConfigureBucket(ctx, c.Bucket, client.BucketConfig{Resolve: c.Settings.Resolve, Index: c.Settings.Index, TTL: ttl})
 		return reply{}, err
+	case "drop_index":
+		return reply{}, db.DropIndex(ctx, c.Bucket, c.By)
 	case "drop_bucket":
 		return reply{}, db.DropBucket(ctx, c.Bucket)
 	case "delete_prefix":

@@ -92,6 +92,7 @@ const commands = {
   async configure_bucket(c) {
     await db.configureBucket(c.bucket, optionsOf(c.settings));
   },
+  drop_index: (c) => db.dropIndex(c.bucket, c.by),
   drop_bucket: (c) => db.dropBucket(c.bucket),
   delete_prefix: async (c) => ({ deleted: await db.deletePrefix(c.bucket, keyOf(c.prefix)) }),
   async count({ bucket, prefix, by, is, from, to }) {

@@ -164,6 +164,8 @@ class Driver:
                 return {"calls": len(results)}
             case "configure_bucket":
                 await resolve(self.db.configure_bucket(bucket, **in_seconds(command["settings"])))
+            case "drop_index":
+                await resolve(self.db.drop_index(bucket, command["by"]))
             case "drop_bucket":
                 await resolve(self.db.drop_bucket(bucket))
             case "delete_prefix":
