@@ -86,11 +86,12 @@ function editedInputs({ inputs, stored }) {
 
 /** The settings that the user has edited. */
 function editedSettings(view) {
-  const edits = editedInputs(view).map((name) => settingsForInput(name, view.inputs[name]))
+  const edits = editedInputs(view).map((name) => settingsForInput(view, name))
   return Object.assign({}, ...edits)
 }
 
-function settingsForInput(name, text) {
+function settingsForInput(view, name) {
+  const text = view.inputs[name]
   switch (name) {
     case 'type':
       if (text === 'linearizable') return { consistency: text, resolve: defaultSettings.resolve }
@@ -105,7 +106,7 @@ function settingsForInput(name, text) {
     case 'ttl':
       return { ttl: text.trim() || defaultSettings.ttl }
     case 'index':
-      return { index: parseIndexes(text) }
+      return indexEdits(view)
     default:
       return { [name]: text.trim() }
   }
@@ -119,8 +120,14 @@ function parseDelimiter(text) {
   }
 }
 
-function parseIndexes(text) {
-  return text.split('\n').map((line) => line.trim()).filter(Boolean)
+/** The indexes that the user has added and removed, as the fields of a PATCH. */
+function indexEdits({ inputs, stored }) {
+  const before = stored.index ?? []
+  const after = inputs.index.split('\n').map((line) => line.trim()).filter(Boolean)
+  return {
+    index: after.filter((index) => !before.includes(index)),
+    drop_index: before.filter((index) => !after.includes(index)),
+  }
 }
 
 async function readSettingsText(bucket) {
@@ -214,7 +221,7 @@ function settingsForm(view, submit) {
         field(
           'Indexes',
           textArea(inputs, 'index', { rows: 3 }),
-          'One on each line, such as email or city,since.',
+          'One on each line, such as email or city,since. Remove a line to drop it.',
         ),
         field(
           'Backups',
@@ -322,7 +329,8 @@ function create(view) {
     if (await precheck(findBucket(view.bucket))) {
       throw new Refusal(`Nothing was changed: bucket ${view.bucket} already exists.`)
     }
-    await send('PUT', `/v1/buckets/${view.bucket}`, { ...view.stored, ...editedSettings(view) })
+    // A PATCH keeps what others have set since the check. It needs at least one field.
+    await send('PATCH', `/v1/buckets/${view.bucket}`, { index: [], ...editedSettings(view) })
     finishChange(view, bucketHash(view.bucket), `Created bucket ${view.bucket}.`)
   })
 }
@@ -332,8 +340,11 @@ async function checkUnchanged(view) {
   const text = await precheck(readSettingsText(view.bucket))
   if (text === view.storedText) return
   const edits = editedInputs(view).map((name) => [name, view.inputs[name]])
+  const { index: added, drop_index: dropped } = indexEdits(view)
   setStored(view, text)
   Object.assign(view.inputs, Object.fromEntries(edits))
+  const kept = (view.stored.index ?? []).filter((index) => !dropped.includes(index))
+  view.inputs.index = [...new Set([...kept, ...added])].join('\n')
   throw new Refusal(`Nothing was changed: the settings were changed since you opened them, to ${text.trim()}. The form now shows them with your edits.`)
 }
 
@@ -350,10 +361,9 @@ function consequences({ inputs, stored }) {
   if (inputs.backup === 'false' && original.backup === 'true') {
     sentences.push('Later backups cannot restore its keys.')
   }
-  const dropped = (stored.index ?? []).filter((index) =>
-    !parseIndexes(inputs.index).includes(index),
-  )
-  if (dropped.length > 0) sentences.push(`Queries by ${list(dropped)} stop working.`)
+  for (const index of indexEdits({ inputs, stored }).drop_index) {
+    sentences.push(`The index ${index} is dropped, and queries by it stop working.`)
+  }
   return sentences.join(' ')
 }
 
@@ -413,7 +423,7 @@ function reset(view) {
     const detail = `This discards the settings ${list(customSettings(view))}. No key is deleted.`
     if (!(await confirmed({ question, detail, action: 'Reset' }))) return
     await checkUnchanged(view)
-    await send('DELETE', `/v1/buckets/${view.bucket}`)
+    await send('PUT', `/v1/buckets/${view.bucket}`, {})
     finishChange(
       view,
       `${bucketHash(view.bucket)}?settings`,

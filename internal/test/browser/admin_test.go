@@ -52,6 +52,18 @@ func testBucketSettings(c *console) {
 	c.shows("Saved.")
 	c.wantSettings("cache", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","ttl":"1h","index":["email"],"backup":false}`)
 
+	// Replacing an index keeps one that another admin has added meanwhile.
+	c.fill("Indexes", "city")
+	c.api("PATCH", "/v1/buckets/cache", `{"index":["zip"]}`)
+	c.press("Save")
+	c.until("document.querySelector('dialog').innerText.includes('The index email is dropped')")
+	c.answer("Change")
+	c.shows("the settings were changed since you opened them")
+	c.press("Save")
+	c.answer("Change")
+	c.shows("Saved.")
+	c.wantSettings("cache", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","ttl":"1h","index":["zip","city"],"backup":false}`)
+
 	c.press("Reset")
 	c.answer("Reset")
 	c.shows("The bucket has the default settings.")
