@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -113,4 +114,18 @@ func BenchmarkWriteAll(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N)/500, "µs/write")
+}
+
+func TestSlowUpdateEndsItsBatch(t *testing.T) {
+	s := mustOpen(t, Config{Dir: t.TempDir()})
+	defer mustClose(t, s)
+	rejectSlowly := func(o vclock.Object, _ uint64) (vclock.Object, error) {
+		time.Sleep(maxBatchDuration) // a longer sleep has the same result
+		return o, errors.New("rejected")
+	}
+	var writes []*Write
+	for i := range 5 {
+		writes = append(writes, &Write{Key: testKey(i), Update: rejectSlowly})
+	}
+	assert.Len(t, s.writeBatch(writes), len(writes)-1, "postponed writes")
 }
