@@ -142,3 +142,25 @@ func TestTenantCannotEvadeTheLimitOnEntries(t *testing.T) {
 		assert.NotContains(t, a.ok("n1", http.MethodGet, status, "", login...).Body, "oversized_keys")
 	})
 }
+
+func TestIndexNamesOfOtherDatabasesNeedQuotes(t *testing.T) {
+	withBucket(t, "{}", func(t *testing.T, a *apiTest) {
+		for _, method := range []string{http.MethodPut, http.MethodPatch} {
+			refusal := a.call("n1", method, "buckets/b", `{"index":["t,-n"]}`)
+			assert.Equal(t, http.StatusBadRequest, refusal.Status, method)
+			assert.Contains(t, refusal.Detail, `write n instead of -n; if the field really has this name, write ."-n"`, method)
+		}
+
+		const quoted = `"index":["t,.\"-n\""]`
+		a.ok("n1", http.MethodPatch, "buckets/b", "{"+quoted+"}")
+		assert.Equal(t, "t,-n", a.s.hosts[0].running().buckets.Get("b").Index, "the form that older nodes can decode")
+		a.ok("n1", http.MethodPut, "kv/b/k", `{"t":1,"-n":2}`)
+		for _, name := range []string{"t,.%22-n%22", "t,-n"} {
+			a.wantFound("kv/b?is=1&is=2&by="+name, "k")
+		}
+
+		// An application from before this rule still starts, and can drop its index.
+		assert.Contains(t, a.ok("n1", http.MethodPatch, "buckets/b", `{"index":["t,-n"]}`).Body, quoted)
+		assert.NotContains(t, a.ok("n1", http.MethodPatch, "buckets/b", `{"drop_index":["t,-n"]}`).Body, `"index"`)
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 // bucketSetter is admin.SetBucket or admin.RestoreBucketSettings.
@@ -25,6 +26,7 @@ func (e Engine) initBucketSettings(ctx context.Context, set bucketSetter, bucket
 		return settings, nil // nothing to do, so no manage grant is needed
 	}
 	e.notef("bucket %s gets the settings of %s", bucket, origin)
+	settings.Index = fields.QuoteAll(settings.Index) // older backups have names without the quotes that they now need
 	applied, err := set(ctx, e.Client, bucket, settings)
 	if err != nil {
 		return api.Bucket{}, fmt.Errorf("set up bucket %s: %w", bucket, err)
@@ -89,7 +91,10 @@ func formatSetting(value any) string {
 // returns "". immutable reports whether any of those settings is fixed once a bucket has held a
 // key.
 func describeSettingsDiff(current, saved api.Bucket) (differences string, immutable bool) {
-	indexes := settingPair{"index", strings.Join(current.Index, " "), strings.Join(saved.Index, " "), false}
+	listIndexes := func(settings api.Bucket) string {
+		return strings.Join(slices.Sorted(slices.Values(fields.QuoteAll(settings.Index))), " ")
+	}
+	indexes := settingPair{"index", listIndexes(current), listIndexes(saved), false}
 	var descriptions []string
 	for _, setting := range append(pairSettings(current, saved), indexes) {
 		if setting.a != setting.b {

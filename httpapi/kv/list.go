@@ -40,7 +40,7 @@ func ParseListQuery(c *call.Call) ListQuery {
 	query.sloppy = parseSloppy(params)
 	c.ParseTimeout()
 	options.Prefix = keyPartParam(params, "prefix")
-	options.By = params.String("by")
+	options.By = fields.Unquote(params.String("by"))
 	options.Is = params.Strings("is")
 	for _, value := range options.Is {
 		params.RecordError(checkKeyPartLength("is", value))

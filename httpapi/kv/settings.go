@@ -28,7 +28,7 @@ func formatSettings(settings request.Bucket) api.Bucket {
 		Resolve: "siblings",
 		TTL:     formatDuration(settings.TTL),
 		Group:   settings.Group,
-		Index:   fields.SplitDefinitions(settings.Index),
+		Index:   fields.QuoteAll(fields.SplitDefinitions(settings.Index)),
 	}
 	if settings.Table != "" {
 		formatted.Table = json.RawMessage(settings.Table)
@@ -91,7 +91,8 @@ func parseSettingsPatch(body []byte) (*settingsPatch, error) {
 	if err := cmp.Or(addErr, dropErr); err != nil {
 		return nil, err
 	}
-	for _, index := range add {
+	drop = fields.QuoteAll(drop)
+	for _, index := range fields.QuoteAll(add) {
 		if slices.Contains(drop, index) {
 			return nil, problem.Invalid("%s is in both index and drop_index: either add or drop it", problem.QuoteInput(index))
 		}
@@ -114,7 +115,7 @@ func takeIndexList(values map[string]json.RawMessage, name string) ([]string, er
 	if err := json.Unmarshal(value, &indexes); err != nil {
 		return nil, err
 	}
-	_, err := encodeIndexDefinitions(indexes)
+	_, err := encodeIndexDefinitions(fields.QuoteAll(indexes)) // only a new index needs its quotes; see applyTo
 	return indexes, err
 }
 
@@ -139,7 +140,7 @@ func (p *settingsPatch) applyTo(current request.Bucket) (request.Bucket, error) 
 
 	input.Index = slices.DeleteFunc(input.Index, func(index string) bool { return slices.Contains(p.dropIndexes, index) })
 	for _, index := range p.addIndexes {
-		if !slices.Contains(input.Index, index) {
+		if !slices.Contains(input.Index, fields.Quote(index)) {
 			input.Index = append(input.Index, index)
 		}
 	}
@@ -263,12 +264,21 @@ func checkGroupDelimiter(delimiter string) error {
 // encodeIndexDefinitions validates index definitions, and returns them in their stored form, one
 // per line.
 func encodeIndexDefinitions(indexes []string) (string, error) {
-	joined := strings.Join(indexes, "\n")
+	var stored []string
+	for _, index := range indexes {
+		stored = append(stored, fields.Unquote(index))
+	}
+	joined := strings.Join(stored, "\n")
 	if err := fields.ValidateDefinitions(joined); err != nil {
 		return "", problem.Invalid("%v", err)
 	}
-	if !slices.Equal(indexes, fields.SplitDefinitions(joined)) { // a definition is empty or has a line break
+	if !slices.Equal(stored, fields.SplitDefinitions(joined)) { // a definition is empty or has a line break
 		return "", problem.Invalid(`index=%q: list the JSON fields to index, as in ["email","customer,created"]`, indexes)
+	}
+	for _, index := range indexes {
+		if err := fields.CheckQuotes(index); err != nil {
+			return "", problem.Invalid("%v", err)
+		}
 	}
 	return joined, nil
 }

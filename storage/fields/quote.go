@@ -29,8 +29,19 @@ var (
 // change the latter.
 func Quote(index string) string { return mapPaths(index, quoteForeignSyntax) }
 
+// QuoteAll returns a new slice with the result of Quote for each index.
+func QuoteAll(indexes []string) (quoted []string) {
+	for _, index := range indexes {
+		quoted = append(quoted, Quote(index))
+	}
+	return quoted
+}
+
 // Unquote is the inverse of Quote. It does not change any other text.
 func Unquote(index string) string {
+	if !strings.Contains(index, quotedPrefix) {
+		return index
+	}
 	return mapPaths(index, func(path string) string {
 		plain := unescapeName.Replace(strings.TrimSuffix(strings.TrimPrefix(path, quotedPrefix), `"`))
 		if quoteForeignSyntax(plain) != path {
