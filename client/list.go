@@ -65,11 +65,17 @@ func (c *Client) Group(ctx context.Context, bucket, prefix string, r Range) iter
 type Query struct {
 	By string   // the index, such as "email" or "customer,created"
 	Is []string // exact values for the leading fields of the index; nil or at least one
+	// Prefix selects only the keys that begin with it. It applies to the key, not to a field.
+	Prefix string
 	// Range applies to the next field of the index.
 	Range
 }
 
-func (q Query) query() url.Values { return q.Range.query(url.Values{"by": {q.By}, "is": q.Is}) }
+func (q Query) query() url.Values {
+	selection := url.Values{"by": {q.By}, "is": q.Is}
+	setUnlessEmpty(selection, "prefix", q.Prefix)
+	return q.Range.query(selection)
+}
 
 // Find yields the keys that match a query, in index order, with their values but without receipts.
 // An error ends the sequence.
@@ -84,8 +90,11 @@ func (c *Client) Count(ctx context.Context, bucket, prefix string, q Query) (int
 	if q.Limit != 0 || q.Reverse {
 		return 0, invalidArgument("Count does not support Range.Limit and Range.Reverse: leave them out")
 	}
+	if prefix != "" && q.Prefix != "" {
+		return 0, invalidArgument("Count got both a prefix and Query.Prefix: leave one out")
+	}
 	query := url.Values{"count": {"true"}, "is": q.Is}
-	setUnlessEmpty(query, "prefix", prefix)
+	setUnlessEmpty(query, "prefix", cmp.Or(prefix, q.Prefix))
 	setUnlessEmpty(query, "by", q.By)
 	setUnlessEmpty(query, "from", q.From)
 	setUnlessEmpty(query, "to", q.To)

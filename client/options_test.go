@@ -111,6 +111,7 @@ func TestEmptyAndElapsedValuesAreRefused(t *testing.T) {
 	refused(c.FindPage(ctx, "b", Query{By: "email", Is: []string{}}, ""))
 	refused(c.Count(ctx, "b", "", Query{By: "email", Is: []string{}}))
 	refused(c.Count(ctx, "b", "", Query{Range: Range{Limit: 1}}))
+	refused(c.Count(ctx, "b", "a/", Query{By: "email", Prefix: "b/"}))
 	refused(c.DeletePrefix(ctx, "b", ""))
 	refused(c.With(Options{W: "all"}).DeletePrefix(ctx, "b", "a/"))
 	refused(c.ConfigureBucket(ctx, "b", BucketConfig{TTL: -1}))

@@ -396,6 +396,7 @@ class AsyncClient:
         bucket: str,
         by: str,
         *equals: str | float,
+        prefix: Key = "",
         start: str | float | None = None,
         end: str | float | None = None,
         reverse: bool = False,
@@ -408,9 +409,10 @@ class AsyncClient:
         Args:
             by: The index, such as "email" or "city,since".
             equals: The values of its leading fields.
+            prefix: Selects only the keys that begin with it. It does not apply to a field.
             start, end: An inclusive and an exclusive bound for the next field.
         """
-        query = _index_query(by, equals) | _range(start, end, reverse, r, sloppy)
+        query = _index_query(by, equals, prefix) | _range(start, end, reverse, r, sloppy)
         return paginate(self._cluster, bucket, query, limit)
 
     async def count(
@@ -434,8 +436,8 @@ class AsyncClient:
             raise InvalidArgumentError("equals is empty: give it a value, or leave it out")
         if equals is UNSET:
             equals = ()
-        query = _index_query(by, equals if isinstance(equals, tuple) else (equals,))
-        query |= {"prefix": key_text(prefix) or None} | _bounds(start, end)
+        query = _index_query(by, equals if isinstance(equals, tuple) else (equals,), prefix)
+        query |= _bounds(start, end)
         return await count_keys(self._cluster, bucket, query | {"r": r, "sloppy": sloppy})
 
     async def list_page(
@@ -479,6 +481,7 @@ class AsyncClient:
         bucket: str,
         by: str,
         *equals: str | float,
+        prefix: Key = "",
         start: str | float | None = None,
         end: str | float | None = None,
         reverse: bool = False,
@@ -488,7 +491,7 @@ class AsyncClient:
         sloppy: bool | None = None,
     ) -> Page:
         """Return one page of what find yields. See list_page."""
-        query = _index_query(by, equals) | _range(start, end, reverse, r, sloppy)
+        query = _index_query(by, equals, prefix) | _range(start, end, reverse, r, sloppy)
         return await read_page(self._cluster, bucket, query, limit, cursor)
 
     async def batch(
@@ -1004,11 +1007,11 @@ def _bounds(start: object, end: object) -> dict[str, Any]:
     return {"from": start, "to": end}
 
 
-def _index_query(by: str | None, equals: tuple[str | float, ...]) -> dict[str, Any]:
+def _index_query(by: str | None, equals: tuple[str | float, ...], prefix: Key) -> dict[str, Any]:
     for value in equals:
         if not isinstance(value, (str, int, float)):
             raise InvalidArgumentError(f"cannot find {value!r}: use a str, a number or a bool")
-    return {"by": by, "is": equals}
+    return {"by": by, "is": equals, "prefix": key_text(prefix) or None}
 
 
 def _expiry_of(entry: Entry) -> dict[str, Any]:

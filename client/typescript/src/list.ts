@@ -54,7 +54,6 @@ export async function listPage<T>(transport: Transport, listing: Listing): Promi
 /** Adds up the counts of all parts of a listing. */
 export async function countKeys(transport: Transport, bucket: string, options: CountOptions): Promise<number> {
   let target = `/v1/kv/${checkBucket(bucket)}?count=true${rangeQuery(options)}${queryOf(options)}`;
-  if ("prefix" in options) target += prefixQuery(options.prefix!);
   if ("by" in options) target += parameter("by", options.by);
   let total = 0;
   for (let position = ""; ; ) {
@@ -100,6 +99,7 @@ export function rangeQuery(options: CountOptions & { reverse?: boolean }): strin
   let query = options.reverse ? "&reverse=true" : "";
   if (options.from !== undefined) query += parameter("from", options.from);
   if (options.to !== undefined) query += parameter("to", options.to);
+  if ("prefix" in options) query += prefixQuery(options.prefix!);
   if ("is" in options) {
     const values = [options.is].flat();
     if (values.length === 0) throw invalidArgument('"is" is empty, and would match every key: give it a value, or leave it out');

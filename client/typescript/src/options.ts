@@ -105,10 +105,12 @@ export type IndexValue = string | number | bigint | boolean;
 export interface FindOptions extends RangeOptions<IndexValue> {
   /** Exact values for the leading fields of the index. The bounds apply to the next field. */
   is?: IndexValue | readonly IndexValue[];
+  /** Selects only the keys that begin with it. It applies to the key, not to a field. */
+  prefix?: Key;
 }
 
 export interface CountOptions extends Omit<RangeOptions<Key | IndexValue>, "reverse" | "limit">, Pick<FindOptions, "is"> {
-  /** As for `list` or, with bounds, for `group`. */
+  /** As for `list`, `find` or, with bounds, for `group`. */
   prefix?: Key;
   /** A secondary index, as for `find`. */
   by?: string;
@@ -174,11 +176,11 @@ export const SUPPORTED = {
   update: [...WRITE, "r", "ttlMs", "contentType"],
   list: READ,
   group: RANGE,
-  find: [...RANGE, "is"],
+  find: [...RANGE, "prefix", "is"],
   count: [...READ, "prefix", "by", "is", "from", "to"],
   listPage: [...READ, "limit", "cursor"],
   groupPage: [...RANGE, "cursor"],
-  findPage: [...RANGE, "is", "cursor"],
+  findPage: [...RANGE, "prefix", "is", "cursor"],
   batch: [...READ, "w", "dw", "fullReceipt"],
   commit: ["signal", "returnValue"],
   watch: ["signal", "r", "onError", "onReady"],

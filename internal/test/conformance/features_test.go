@@ -10,7 +10,6 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -36,6 +35,8 @@ var featureScenarios = scenarios{
 	"sliding expiry":        (*scenario).slidingExpiry,
 	"count":                 (*scenario).countKeys,
 	"tag query":             (*scenario).tagQuery,
+	"compound query":        (*scenario).compoundQuery,
+	"query with prefix":     (*scenario).queryWithPrefix,
 	"counter query":         (*scenario).counterQuery,
 	"bounds":                (*scenario).bounds,
 	"session":               (*scenario).session,
@@ -242,14 +243,44 @@ func (s *scenario) tagQuery() {
 	assert.ElementsMatch(s, []string{s.key + "array", s.key + "set"}, found.keys())
 }
 
+func (s *scenario) compoundQuery() {
+	for key, name := range map[string]string{"null": `null`, "empty": `""`, "array": `["a","z"]`, "set": `{"m":true}`} {
+		s.store(sorted, s.key+key, fmt.Sprintf(`{"owner":%q,"name":%s}`, s.key, name))
+	}
+	find := func(c Command) string {
+		c.Op = "find"
+		c.Bucket = sorted
+		c.By = sortedIndex
+		c.Is = append([]string{s.key}, c.Is...)
+		return strings.ReplaceAll(strings.Join(s.do(c).keys(), " "), s.key, "")
+	}
+	assert.Equal(s, "null empty array set", find(Command{}))
+	assert.Equal(s, "array set empty null", find(Command{Reverse: true}))
+	assert.Equal(s, "set array", find(Command{From: "b"}))
+	assert.Equal(s, "empty array", find(Command{To: "b"}))
+	assert.Equal(s, "array", find(Command{Is: []string{"z"}}))
+	assert.Equal(s, "empty", find(Command{Is: []string{""}}))
+	assert.Empty(s, find(Command{Is: []string{"null"}}))
+}
+
+func (s *scenario) queryWithPrefix() {
+	prefix := s.key + " &\xff"
+	for _, key := range []string{prefix + "1", s.key + "other"} {
+		s.store(sorted, key, fmt.Sprintf(`{"owner":%q,"name":"a"}`, s.key))
+	}
+	for _, op := range []string{"find", "find_page"} {
+		found := s.do(Command{Op: op, Bucket: sorted, By: sortedIndex, Is: []string{s.key}, Prefix: []byte(prefix), Limit: 10})
+		assert.Equal(s, []string{prefix + "1"}, found.keys(), op)
+	}
+}
+
 func (s *scenario) counterQuery() {
 	patch := []byte(`{"score":{"$add":5}}`)
 	for player := range strings.FieldsSeq("a b c b a b") {
 		s.do(Command{Op: "patch", Bucket: merged, Key: []byte(s.key + "/" + player), Value: patch})
 	}
-	top := s.do(Command{Op: "find", Bucket: merged, By: counterIndex, From: "10", Reverse: true})
-	isOfOtherClient := func(key string) bool { return !strings.HasPrefix(key, s.key+"/") }
-	assert.Equal(s, []string{s.key + "/b", s.key + "/a"}, slices.DeleteFunc(top.keys(), isOfOtherClient))
+	top := s.do(Command{Op: "find", Bucket: merged, By: counterIndex, Prefix: []byte(s.key + "/"), From: "10", Reverse: true})
+	assert.Equal(s, []string{s.key + "/b", s.key + "/a"}, top.keys())
 }
 
 func (s *scenario) bounds() {

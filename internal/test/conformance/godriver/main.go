@@ -104,13 +104,13 @@ func (d *driver) execute(c command) (reply, error) {
 	case "group_page":
 		return replyOfPage(db.GroupPage(ctx, c.Bucket, string(c.Prefix), bounds, c.Cursor))
 	case "find_page":
-		return replyOfPage(db.FindPage(ctx, c.Bucket, client.Query{By: c.By, Is: c.Is, Range: bounds}, c.Cursor))
+		return replyOfPage(db.FindPage(ctx, c.Bucket, client.Query{By: c.By, Is: c.Is, Prefix: string(c.Prefix), Range: bounds}, c.Cursor))
 	case "list":
 		return list(ctx, db, c)
 	case "group":
 		return collect(db.Group(ctx, c.Bucket, string(c.Prefix), bounds))
 	case "find":
-		return collect(db.Find(ctx, c.Bucket, client.Query{By: c.By, Is: c.Is, Range: bounds}))
+		return collect(db.Find(ctx, c.Bucket, client.Query{By: c.By, Is: c.Is, Prefix: string(c.Prefix), Range: bounds}))
 	case "batch":
 		return batch(ctx, db, c)
 	case "commit":

@@ -100,12 +100,13 @@ const commands = {
   },
   list_page: ({ bucket, prefix, limit, cursor }) => db.listPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
   group_page: ({ bucket, prefix, limit, cursor }) => db.groupPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
-  find_page: ({ bucket, by, is, limit, cursor }) => db.findPage(bucket, by, { is, limit, cursor }).then(encodePage),
+  find_page: ({ bucket, by, is, prefix, limit, cursor }) =>
+    db.findPage(bucket, by, { is, prefix: keyOf(prefix), limit, cursor }).then(encodePage),
   list: (c) => collect(db.list(c.bucket, keyOf(c.prefix)), (key) => ({ key: base64(keyBytes(key)) })),
   group: ({ bucket, prefix, from, to, reverse, limit }) =>
     collect(db.group(bucket, keyOf(prefix), { from, to, reverse, limit })),
-  find: ({ bucket, by, is, from, to, reverse, limit }) =>
-    collect(db.find(bucket, by, optionsOf({ is, from, to, reverse, limit }))),
+  find: ({ bucket, by, is, prefix, from, to, reverse, limit }) =>
+    collect(db.find(bucket, by, optionsOf({ is, prefix: keyOf(prefix), from, to, reverse, limit }))),
   batch: (c) => db.batch(c.bucket, c.operations.map(operationOf), optionsOf(c.options)).then(collect),
   async commit(c) {
     const { results, replayed } = await db.commit(c.operations.map(operationOf));

@@ -174,7 +174,8 @@ class Driver:
                 page = getattr(self.db, op)(bucket, prefix, **position)
                 return describe_page(await resolve(page))
             case "find_page":
-                page = self.db.find_page(bucket, command["by"], *command["is"], **position)
+                equals = command["is"]
+                page = self.db.find_page(bucket, command["by"], *equals, prefix=prefix, **position)
                 return describe_page(await resolve(page))
             case "count":
                 query = {"by": command.get("by"), "start": bounds["start"], "end": bounds["end"]}
@@ -187,7 +188,8 @@ class Driver:
             case "group":
                 return describe_all(await collect(self.db.group(bucket, prefix, **bounds)))
             case "find":
-                found = self.db.find(bucket, command["by"], *command.get("is", ()), **bounds)
+                equals = command.get("is", ())
+                found = self.db.find(bucket, command["by"], *equals, prefix=prefix, **bounds)
                 return describe_all(await collect(found))
             case "batch":
                 operations = map(operation, command["operations"])
