@@ -31,6 +31,7 @@ const listExamples = `  rondo list carts
   rondo list carts --prefix al --values
   rondo list messages --prefix room42/ --reverse --limit 50 --values
   rondo list customers --by email --is ada@example.org
+  rondo list issues --by tenant,status,created --is acme --is open --reverse
   rondo list carts --count
   rondo list carts --all -o raw > keys.txt`
 
