@@ -30,3 +30,9 @@ for (const query of ["--join", "--advertise", "--secret-file", "--auto-remove", 
   const text = JSON.stringify(items.slice(0, 3)).replace(/<\/?mark.*?>/g, "").toLowerCase();
   assert(text.includes(query), `the first three results for "${query}" do not contain it`);
 }
+
+for (const query of ["find records where a field is null", "starts with search on a field", "multi-tenant"]) {
+  const { items } = await send(QUERY, query);
+  const pages = items.slice(0, 3).map(([best]) => best.location);
+  assert(pages.some((page) => page.includes("filter-and-sort")), `the first three results for "${query}" are ${pages}`);
+}
