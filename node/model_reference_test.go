@@ -82,6 +82,8 @@ type modelBucket struct {
 	level   string // the default of r, w and dw
 	grouped bool
 	keys    map[string]*modelKey
+
+	unindexed bool // its indexes are added later
 }
 
 func (b *modelBucket) isLinearizable() bool {
@@ -113,7 +115,25 @@ func (b *modelBucket) write(name string, w modelWrite, at step, now, expires tim
 	if w.ownerless && b.needsOwner(w) {
 		return http.StatusServiceUnavailable
 	}
-	k := b.key(name, now)
+	next, status := b.evaluate(b.key(name, now), w, at, expires)
+	if status == http.StatusOK {
+		b.keys[name] = next
+	}
+	return status
+}
+
+// evaluate returns the status of a write, and the state of the key if it succeeds. It changes nothing.
+func (b *modelBucket) evaluate(k *modelKey, w modelWrite, at step, expires time.Time) (*modelKey, int) {
+	next := &modelKey{versions: slices.Clone(k.versions), document: k.document}
+	status := b.apply(next, w, at, expires)
+	if status == http.StatusOK && b.exceedsIndexLimit(k, next, w) {
+		status = http.StatusRequestEntityTooLarge
+	}
+	return next, status
+}
+
+// apply changes a key, regardless of the limits of indexes.
+func (b *modelBucket) apply(k *modelKey, w modelWrite, at step, expires time.Time) int {
 	switch b.kind {
 	case mergeBucket:
 		return k.writeDocument(w, at, expires)
@@ -196,7 +216,7 @@ func (b *modelBucket) restore(name string, saved []modelVersion, at step, now ti
 		return
 	}
 	for _, v := range saved {
-		b.write(name, modelWrite{method: http.MethodPut, value: v.modelValue, context: new(step)}, at, now, v.expires)
+		b.apply(b.key(name, now), modelWrite{method: http.MethodPut, value: v.modelValue, context: new(step)}, at, v.expires)
 	}
 }
 
@@ -218,8 +238,7 @@ func evaluateTransaction(operations []modelOperation, now time.Time) (status int
 	}
 	status = http.StatusOK
 	for i, o := range operations {
-		scratch := *o.bucket.key(o.key, now)
-		result := scratch.writeRegister(o.modelWrite, 0, time.Time{})
+		_, result := o.bucket.evaluate(o.bucket.key(o.key, now), o.modelWrite, 0, time.Time{})
 		if result == http.StatusOK {
 			continue
 		}
@@ -475,35 +494,37 @@ func (b *modelBucket) list(prefix string, now time.Time) (names []string) {
 
 // find returns the keys that an index query finds, in order.
 func (b *modelBucket) find(query url.Values, now time.Time) (names []string) {
-	var entries [][]any // the values of the fields, and then the key
-	for _, name := range b.list(query.Get("prefix"), now) {
-		for _, v := range b.key(name, now).versions {
-			for _, values := range indexedValues(v.modelValue, query.Get("by")) {
-				if matchesQuery(values[0], query) {
-					entries = append(entries, append(values, name))
-				}
-			}
-		}
-	}
-	slices.SortFunc(entries, func(a, b []any) int { return slices.CompareFunc(a, b, compareScalars) })
+	compare := func(a, b []any) int { return slices.CompareFunc(a, b, compareScalars) }
 	if query.Get("reverse") == "true" {
-		slices.Reverse(entries)
+		compare = func(a, b []any) int { return slices.CompareFunc(b, a, compareScalars) }
 	}
-	for _, entry := range entries {
-		name := fmt.Sprint(entry[len(entry)-1])
-		if !slices.Contains(names, name) {
-			names = append(names, name)
+	var firsts [][]any // the first matching entry of each key, followed by the key
+	for _, name := range b.list(query.Get("prefix"), now) {
+		entries := b.key(name, now).entries(query.Get("by"))
+		entries = slices.DeleteFunc(entries, func(entry []any) bool { return !matchesQuery(entry, query) })
+		if len(entries) > 0 {
+			firsts = append(firsts, append(slices.MinFunc(entries, compare), name))
 		}
+	}
+	slices.SortFunc(firsts, compare)
+	for _, entry := range firsts {
+		names = append(names, fmt.Sprint(entry[len(entry)-1]))
 	}
 	return names
 }
 
-// matchesQuery reports whether the first field of an index matches. The test restricts no other field,
-// and writes each number in only one way.
-func matchesQuery(value any, query url.Values) bool {
-	if query.Has("is") {
-		return fmt.Sprint(value) == query.Get("is")
+// matchesQuery reports whether an entry of an index matches. The test writes each number in only one way.
+func matchesQuery(entry []any, query url.Values) bool {
+	equal := query["is"]
+	for i, text := range equal {
+		if entry[i] == nil || fmt.Sprint(entry[i]) != text {
+			return false
+		}
 	}
+	return len(equal) == len(entry) || isWithinBounds(entry[len(equal)], query)
+}
+
+func isWithinBounds(value any, query url.Values) bool {
 	from := query.Get("from")
 	to := query.Get("to")
 	switch value := value.(type) {
@@ -532,38 +553,62 @@ func scalarRank(value any) int {
 }
 
 func compareScalars(a, b any) int {
-	x, _ := a.(float64)
-	y, _ := b.(float64)
-	return cmp.Or(scalarRank(a)-scalarRank(b), cmp.Compare(x, y), cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)))
+	if a == b || scalarRank(a) != scalarRank(b) {
+		return scalarRank(a) - scalarRank(b)
+	}
+	switch a := a.(type) {
+	case float64:
+		return cmp.Compare(a, b.(float64))
+	case string:
+		return cmp.Compare(a, b.(string))
+	}
+	return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b))
 }
 
-// indexedValues returns the entries of a value in an index, each with one scalar per field.
-func indexedValues(v modelValue, index string) (entries [][]any) {
-	var object map[string]any
-	if !isJSONType(v.contentType) || json.Unmarshal([]byte(v.data), &object) != nil {
-		return nil
+// indexedFields returns the JSON value of each field of an index, or nil where it is missing.
+func (v modelValue) indexedFields(index string) (values []any) {
+	var object any
+	if isJSONType(v.contentType) && strings.Contains(v.data, "{") {
+		_ = json.Unmarshal([]byte(v.data), &object) // invalid JSON has no fields
 	}
-	var values []any
 	for path := range strings.SplitSeq(index, ",") {
-		var value any = object
+		value := object
 		for name := range strings.SplitSeq(path, ".") {
 			parent, _ := value.(map[string]any)
 			value = parent[name]
 		}
 		values = append(values, value)
 	}
-	entries = append(entries, values)
-	if len(values) == 1 {
-		for _, member := range membersOf(values[0]) {
-			entries = append(entries, []any{member})
-		}
-	}
-	return slices.DeleteFunc(entries, func(entry []any) bool {
-		return slices.ContainsFunc(entry, func(value any) bool { return scalarRank(value) == 0 })
-	})
+	return values
 }
 
-// membersOf returns the elements of an array, or the names of an object's fields that are true.
+// entries returns the entries of all siblings in an index, which may repeat. Each has one scalar per
+// field, or nil for a later field without a value.
+func (k *modelKey) entries(index string) (entries [][]any) {
+	for _, v := range k.versions {
+		combinations := [][]any{nil}
+		for i, field := range v.indexedFields(index) {
+			values := membersOf(field)
+			if scalarRank(field) > 0 {
+				values = []any{field}
+			}
+			if len(values) == 0 && i > 0 {
+				values = []any{nil}
+			}
+			longer := make([][]any, 0, len(combinations)*len(values))
+			for _, combination := range combinations {
+				for _, value := range values {
+					longer = append(longer, append(slices.Clip(combination), value))
+				}
+			}
+			combinations = longer
+		}
+		entries = append(entries, combinations...)
+	}
+	return entries
+}
+
+// membersOf returns the scalar elements of an array, or the names of an object's fields that are true.
 func membersOf(value any) []any {
 	members, _ := value.([]any)
 	set, _ := value.(map[string]any)
@@ -572,7 +617,61 @@ func membersOf(value any) []any {
 			members = append(members, name)
 		}
 	}
-	return members
+	return slices.DeleteFunc(members, func(member any) bool { return scalarRank(member) == 0 })
+}
+
+// limitedEntries returns the entries that count toward the limits: those of siblings that have several.
+func (k *modelKey) limitedEntries(index string) (limited [][]any) {
+	for _, v := range k.versions {
+		if entries := keyWith(v.modelValue).entries(index); len(entries) > 1 {
+			limited = append(limited, entries...)
+		}
+	}
+	return limited
+}
+
+// usage returns the distinct entries of a key in an index as a fraction of the nearer limit.
+// It counts only the bytes of strings, so the test must stay well away from the limit on bytes.
+func (k *modelKey) usage(index string) float64 {
+	distinct := map[[3]any]int{} // the size of each; no index of the test has more fields
+	for _, entry := range k.limitedEntries(index) {
+		var values [3]any
+		size := 0
+		for i, value := range entry {
+			values[i] = value
+			text, _ := value.(string)
+			size += len(text)
+		}
+		distinct[values] = size
+	}
+	total := 0
+	for _, size := range distinct {
+		total += size
+	}
+	return max(float64(len(distinct))/1000, float64(total)/(256<<10))
+}
+
+// exceedsIndexLimit reports whether a write makes a key oversized, or could let an oversized key grow.
+func (b *modelBucket) exceedsIndexLimit(before, after *modelKey, w modelWrite) bool {
+	return slices.ContainsFunc(b.indexes(), func(index string) bool {
+		usage := after.usage(index)
+		switch {
+		case usage <= 1, w.method == http.MethodDelete:
+			return false
+		case usage > before.usage(index):
+			return true
+		case usage <= 2:
+			return false
+		case b.kind == mergeBucket:
+			return len(keyWith(w.value).entries(index)) > 0
+		}
+		isAsLarge := func(v modelVersion) bool { return keyWith(v.modelValue).usage(index) >= usage }
+		return len(after.versions) > 1 || !slices.ContainsFunc(before.versions, isAsLarge)
+	})
+}
+
+func keyWith(value modelValue) *modelKey {
+	return &modelKey{versions: []modelVersion{{modelValue: value}}}
 }
 
 func isJSONType(contentType string) bool {

@@ -19,8 +19,7 @@ import (
 
 // checkRestoresUnderTraffic backs up the cluster, and restores each bucket while clients write to it.
 // Ordinary requests to the restored keys follow.
-func (r *modelRun) checkRestoresUnderTraffic() {
-	const requestsAfterRestore = 5
+func (r *modelRun) checkRestoresUnderTraffic(requestsAfterRestore int) {
 	for _, bucket := range r.buckets {
 		r.avoidExpiry(bucket, 2*modelMargin)
 		for _, key := range modelKeys {

@@ -38,7 +38,7 @@ import (
 // regions, and some of those use the level local within one of them. Every response must match the
 // model in model_reference_test.go. Add new features of the data API to both files. The requests to
 // a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go,
-// and restores under traffic in model_restore_test.go.
+// restores under traffic in model_restore_test.go, and oversized keys in model_oversized_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -135,6 +135,7 @@ type modelRun struct {
 	through    []*simHost  // the nodes that receive requests, while they are up
 	noMajority atomic.Bool // watchers get errors meanwhile
 
+	turn       uint64 // counts the calls of expectWrite
 	step       step
 	reads      map[modelName][]modelRead
 	revision   map[modelName]uint64 // the highest that a write has returned
@@ -216,7 +217,7 @@ func (r *modelRun) run() {
 	}
 	checkWatcher()
 	r.checkTransfers()
-	r.checkRestoresUnderTraffic()
+	r.checkRestoresUnderTraffic(5)
 	r.checkDrop(watched)
 	buckets := r.buckets // checkTransactions replaces them
 	r.checkTransactions()
@@ -551,10 +552,13 @@ func (b *modelBucket) settings() api.Bucket {
 }
 
 func (b *modelBucket) indexes() []string {
+	if b.unindexed {
+		return nil
+	}
 	if b.kind == mergeBucket {
 		return []string{"tag", "score", "address.city"}
 	}
-	return []string{"tag", "score", "address.city", "tag,address.city"}
+	return []string{"tag", "score", "address.city", "tag,address.city,score"}
 }
 
 func (r *modelRun) startFault() {
@@ -732,6 +736,9 @@ func (r *modelRun) send(request client.Request, answer api.Response) int {
 	r.notef("%s: %s %s?%s %v %.100q: %v", name, cmp.Or(request.Method, http.MethodGet), request.Path, request.Query.Encode(), request.Header, request.Body, cmp.Or[any](err, "ok"))
 	var e *client.Error
 	if errors.As(err, &e) {
+		if e.Status == http.StatusRequestEntityTooLarge && e.Outcome != api.NotApplied {
+			r.failf("%v: the outcome is %q, want not_applied", err, e.Outcome)
+		}
 		return e.Status
 	}
 	if err != nil {
@@ -969,7 +976,11 @@ func (r *modelRun) batch(bucket *modelBucket) {
 		operations = append(operations, operation)
 		writes = append(writes, w)
 	}
+	r.sendBatch(bucket, writes, operations)
+}
 
+// sendBatch sends operations, and compares each result with that of the same write in the model.
+func (r *modelRun) sendBatch(bucket *modelBucket, writes []modelWrite, operations []api.Operation) {
 	name, c := r.node()
 	sent := time.Now()
 	results, err := c.Batch(context.Background(), string(bucket.kind), operations)
@@ -1014,18 +1025,7 @@ func (r *modelRun) list(bucket *modelBucket) {
 // find sends a random query to each index.
 func (r *modelRun) find(bucket *modelBucket) {
 	for _, index := range bucket.indexes() {
-		terms := []string{pick(r.random, "x", "2", "true")} // and a present value of each version
-		for _, key := range modelKeys {
-			for _, v := range bucket.key(key, time.Now()).versions {
-				if entries := indexedValues(v.modelValue, index); len(entries) > 0 {
-					terms = append(terms, fmt.Sprint(pick(r.random, entries...)[0]))
-				}
-			}
-		}
-		query := url.Values{"by": {index}, "reverse": {pick(r.random, "false", "true")}}
-		for _, name := range strings.Fields(pick(r.random, "", "", "is", "is", "from", "to", "from to")) {
-			query.Set(name, pick(r.random, terms...))
-		}
+		query := r.randomQuery(bucket, index)
 		if query.Has("to") && fields.CompareBounds(query.Get("from"), query.Get("to")) > 0 {
 			query.Del("reverse") // which is refused with such bounds
 		}
@@ -1035,6 +1035,36 @@ func (r *modelRun) find(bucket *modelBucket) {
 		r.avoidExpiry(bucket, modelMargin)
 		r.checkPage(bucket, query, bucket.find(query, time.Now()), true)
 	}
+}
+
+// randomQuery returns values for some leading fields of an index, and bounds for the next one.
+func (r *modelRun) randomQuery(bucket *modelBucket, index string) url.Values {
+	width := strings.Count(index, ",") + 1
+	samples := [][]any{make([]any, width)} // and a present entry of each key
+	for _, key := range modelKeys {
+		if entries := bucket.key(key, time.Now()).entries(index); len(entries) > 0 {
+			samples = append(samples, pick(r.random, entries...))
+		}
+	}
+	term := func(value any) string {
+		if value == nil {
+			return pick(r.random, "x", "2", "true", "null", "")
+		}
+		return fmt.Sprint(value)
+	}
+
+	query := url.Values{"by": {index}, "reverse": {pick(r.random, "false", "true")}}
+	equal := r.random.IntN(2*width+1) / 2 // all fields half as often as each other number
+	for _, value := range pick(r.random, samples...)[:equal] {
+		query.Add("is", term(value))
+	}
+	if equal == width {
+		return query
+	}
+	for name := range strings.FieldsSeq(pick(r.random, "", "", "from", "to", "from to")) {
+		query.Set(name, cmp.Or(term(pick(r.random, samples...)[equal]), "x")) // a bound cannot be empty
+	}
+	return query
 }
 
 // checkCount counts the keys of a listing, at once or in pages.

@@ -52,8 +52,9 @@ func randomValue(random *rand.Rand, method string) modelValue {
 			object["score"] = map[string]any{"$add": score}
 		}
 	}
-	if random.IntN(3) == 0 {
-		object["address"] = pick[any](random, map[string]any{"city": pick(random, modelStrings...)}, map[string]any{"city": "x"}, "none", nil)
+	if random.IntN(2) == 0 {
+		address := map[string]any{"city": randomCities(random)}
+		object["address"] = pick[any](random, address, address, address, "none", nil)
 	}
 	data, err := json.MarshalIndent(object, "", "")
 	if err != nil {
@@ -73,13 +74,20 @@ func randomTag(random *rand.Rand) any {
 		array = append(array, member, pick[any](random, member, 2, "2", 2.5, 10, true, false, nil, []any{"x"}, map[string]any{"x": true}))
 		set[member] = pick[any](random, true, true, true, true, false, nil, "true")
 	}
-	if random.IntN(8) == 0 { // around the limit of 1,000 index entries for one key
-		for i := range pick(random, 999, 1001, 1001) {
+	if random.IntN(16) == 0 { // too many index entries, whatever a stale replica has
+		for i := range 1001 {
 			array = append(array, i)
 			set[strconv.Itoa(i)] = true
 		}
 	}
 	return pick[any](random, pick(random, modelStrings...), array, set)
+}
+
+// randomCities returns a later field of the compound index, with any number of values.
+func randomCities(random *rand.Rand) any {
+	several := pick[any](random, []any{"x", 2, "null"}, []any{"", true, nil}, map[string]any{"x": true, "z": true, "2": false})
+	none := pick[any](random, nil, []any{}, map[string]any{}, []any{nil, []any{"x"}})
+	return pick[any](random, pick(random, modelStrings...), "x", "", several, several, several, none, none)
 }
 
 func randomObject(random *rand.Rand, isPatch bool, depth int) map[string]any {
