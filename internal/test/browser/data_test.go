@@ -118,6 +118,7 @@ func testIndexQueries(c *console) {
 		{"put":"1","value":{"email":"ada+shop@example.org","city":"Zürich","since":2021}},
 		{"put":"2","value":{"email":"bob@example.org","city":"Zürich","since":2024}},
 		{"put":"3","value":{"email":"eve@example.org","city":"Zürich","since":2023}},
+		{"put":"5","value":{"city":["Bern","Zürich"]}},
 		{"put":"4","value":{"email":"joe@example.org","city":"Paris","since":2025}}]`)
 	for _, index := range []string{"email", "city,since"} {
 		c.until(fmt.Sprintf("fetch('/v1/kv/customers?by=%s', { headers: { Authorization: 'Bearer %s' } }).then((response) => response.ok)", index, c.adminPassword))
@@ -134,6 +135,23 @@ func testIndexQueries(c *console) {
 	c.press("Search")
 	c.showsKeys("3", "2")
 	c.inspect("index")
+
+	c.fill("since from", "")
+	c.fill("Order", "true")
+	c.press("Search")
+	c.showsKeys("2", "3", "1", "5")
+	c.fill("Key prefix", "5")
+	c.press("Search")
+	c.showsKeys("5")
+	c.fill("Key prefix", "")
+	c.fill("since is", "2023")
+	c.press("Search")
+	c.showsKeys("3")
+	c.fill("city is", "")
+	c.fill("city from", "P")
+	c.fill("city to", `P\xFF`)
+	c.press("Search")
+	c.showsKeys("4")
 }
 
 // Keys, values, content types and names are always rendered as text, and never widen the page.
