@@ -637,6 +637,9 @@ func (r *modelRun) deposeLeader() {
 	w := modelWrite{method: http.MethodPut}
 	for end := time.Now().Add(time.Second); time.Now().Before(end); {
 		w.value = randomValue(r.random, w.method)
+		if _, status := bucket.evaluate(&modelKey{}, blindPut(w.value.data), r.step, time.Time{}); status != http.StatusOK {
+			continue // a refusal after an unanswered attempt has an unknown outcome
+		}
 		token = r.sendWrite(bucket, modelKeys[0], w, token)
 		w = withContext(w, r.step)
 	}
