@@ -73,6 +73,28 @@ type batchedWrite struct {
 	item *Write
 }
 
+// batchProgress is shared by the writes of one coordinateBatch. Only the store's goroutine changes it.
+type batchProgress struct {
+	// lastStart is when a third of the time has passed. After half of it, the disk is considered stalled.
+	lastStart time.Time
+
+	bytes      int // of the objects and index entries so far; replicas judge them together
+	entryBytes int // of the index entries alone
+}
+
+// slowEntryBytes is the size of index entries from which they can explain why a batch is slow.
+const slowEntryBytes = 256 << 10
+
+// isOverdue reports whether index entries have used up the time of the batch. Unlike the size of the replaced
+// values, their number is not known before a step.
+func (b *batchProgress) isOverdue() bool {
+	return b.entryBytes >= slowEntryBytes && time.Now().After(b.lastStart)
+}
+
+func batchOverdueError() *request.Error {
+	return request.OverloadedError("spent a third of the timeout on earlier writes of the batch")
+}
+
 // coordinateBatch coordinates writes with one update of the local store and one message per
 // replica. It calls putSingly, possibly from several goroutines, for each write that it has not
 // started.
@@ -80,11 +102,12 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 	var writes []batchedWrite
 	var updates []storage.Write // parallel to writes
 	size := 0
-	batchBytes := new(int)
+	deadline, _ := ctx.Deadline()
+	progress := &batchProgress{lastStart: time.Now().Add(time.Until(deadline) / 3)}
 	for _, p := range c.planBatch(ctx, items, putSingly) {
 		w := c.newWrite(&p.writePlan)
 		w.version.Base = p.base
-		w.batchBytes = batchBytes
+		w.batch = progress
 		update, e := w.beginUpdate(&w.firstRound, w.createVersion)
 		if e != nil {
 			w.release()
@@ -99,7 +122,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 		return
 	}
 
-	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, writes, updates) })
+	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, writes, updates, progress.lastStart) })
 	if !started {
 		for _, w := range writes {
 			w.firstRound.cohort.Leave()
@@ -118,16 +141,14 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 
 // updateInSteps stores and sends the writes of a batch. That takes one step, unless they replace large
 // values: reading all of those could take so long that no write would be acknowledged. It refuses the
-// writes that are left after a third of the time, because after half of it the disk is considered stalled.
-func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, updates []storage.Write) {
-	deadline, _ := ctx.Deadline()
-	lastStart := time.Now().Add(time.Until(deadline) / 3)
+// writes that are left after lastStart.
+func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, updates []storage.Write, lastStart time.Time) {
 	for len(writes) > 0 {
 		count := c.countForStep(updates)
 		c.store.WriteAll(updates[:count])
 		if time.Now().After(lastStart) {
 			for ; count < len(updates); count++ {
-				updates[count].Err = request.OverloadedError("spent a third of the timeout on earlier writes of the batch")
+				updates[count].Err = batchOverdueError()
 			}
 		}
 

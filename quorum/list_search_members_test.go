@@ -8,12 +8,16 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -131,5 +135,40 @@ func TestOversizedKeyTakesOneRound(t *testing.T) {
 		before := c.sent("list")
 		assert.Equal(t, []string{"0000"}, searchAllPages(t, c, ListOptions{Limit: 10}))
 		assert.LessOrEqual(t, c.sent("list")-before, 2, "scan requests")
+	})
+}
+
+// slowBatchStore takes a second for each write of a batch.
+type slowBatchStore struct{ replica.Local }
+
+func (s slowBatchStore) WriteAll(writes []storage.Write) {
+	for i := range writes {
+		s.Local.WriteAll(writes[i : i+1])
+		if writes[i].Err == nil {
+			time.Sleep(time.Second)
+		}
+	}
+}
+
+func TestBatchWithManyIndexEntriesStopsInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := orders(t, 3, indexed)
+		defer c.close()
+		coordinator := c.node(1).coordinator
+		coordinator.store.Local = slowBatchStore{coordinator.store.Local}
+		writes := make([]Write, 10)
+		for i := range writes {
+			writes[i].Key = ring.NewKey("orders", fmt.Sprintf("%0200d", i))
+			writes[i].Value = request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(withNumbers(0, fields.MaxEntries))}
+		}
+		require.NoError(t, coordinator.Batch(t.Context(), nil, writes, nil))
+
+		for _, write := range writes[:2] {
+			require.NoError(t, write.Err)
+			assert.Greater(t, write.Result.objectBytes, 200*fields.MaxEntries, "bytes for admission control")
+		}
+		for _, write := range writes[2:] {
+			assert.Equal(t, api.NotApplied, errorOf(t, write.Err, api.CodeOverloaded).Outcome)
+		}
 	})
 }
