@@ -21,10 +21,10 @@ func testIndexes(c *client) {
 	for query, want := range map[string]string{
 		"by=mail&is=3@x":                                          "i",
 		"by=mail&is=3":                                            "",
-		"by=customer,created&is=0":                                "l j h f d b",
+		"by=customer,created&is=0":                                "l j h f d b z",
 		"by=customer,created&is=0&is=2026-03":                     "j",
 		"by=customer,created&is=0&from=2026-05&to=2026-09":        "h f",
-		"by=customer,created&is=0&reverse=true&limit=2":           "b d",
+		"by=customer,created&is=0&reverse=true&limit=2":           "z b",
 		"by=customer,created&is=1&from=2026-1&values=true":        "c a",
 		"by=customer,created&from=-1&to=-0.5&reverse=true":        "",
 		"by=customer,created&from=9&to=10&reverse=true":           "",

@@ -83,7 +83,7 @@ func TestUnmountedVolume(t *testing.T) {
 func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 	const id = `"id":"0123456789abcdef0123456789abcdef"`
 	for name, files := range map[string]map[string]string{
-		"later format":     {identityName: `{"format":9,` + id + `}`, "db/CURRENT": "x"},
+		"later format":     {identityName: `{"format":99,` + id + `}`, "db/CURRENT": "x"},
 		"earlier format":   {identityName: `{"format":1,"database":true,"loss":"x",` + id + `}`, "db/CURRENT": "x"},
 		"no format":        {identityName: `{` + id + `}`},
 		"not JSON":         {identityName: "\x00\x00"},
