@@ -78,17 +78,14 @@ type batchProgress struct {
 	// lastStart is when a third of the time has passed. After half of it, the disk is considered stalled.
 	lastStart time.Time
 
-	bytes      int // of the objects and index entries so far; replicas judge them together
-	entryBytes int // of the index entries alone
+	bytes int // of the objects and index entries so far; replicas judge them together
 }
 
-// slowEntryBytes is the size of index entries from which they can explain why a batch is slow.
-const slowEntryBytes = 256 << 10
-
-// isOverdue reports whether index entries have used up the time of the batch. Unlike the size of the replaced
-// values, their number is not known before a step.
-func (b *batchProgress) isOverdue() bool {
-	return b.entryBytes >= slowEntryBytes && time.Now().After(b.lastStart)
+// isTooLateForBatch reports whether earlier writes to an indexed bucket have used up the time of the batch.
+// Even a delete can change thousands of index entries, which countForStep cannot foresee.
+func (w *write) isTooLateForBatch() bool {
+	followsOthers := w.batch != nil && w.batch.bytes > 0
+	return followsOthers && w.version.Indexes != "" && time.Now().After(w.batch.lastStart)
 }
 
 func batchOverdueError() *request.Error {
