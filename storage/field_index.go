@@ -351,9 +351,6 @@ func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object
 	newValues := fields.EntryValues(name, new, definitions)
 
 	for i, index := range indexes {
-		if slices.Contains(newValues[i], fields.OversizedRange.From) {
-			index.mayHaveOversized.Store(true)
-		}
 		sizes := map[string]int{} // by entry
 		for _, value := range oldValues[i] {
 			entry, _ := fields.IndexEntry(value, name)
@@ -363,6 +360,11 @@ func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object
 			entry, size := fields.IndexEntry(value, name)
 			if previous, ok := sizes[entry]; ok && (previous == entryDeleted || previous == entryUnchanged) {
 				size = entryUnchanged
+			}
+			if value < fields.UnindexedRange.To {
+				// Always write a marker. Format 8 counted very long members differently, and may lack it.
+				size = len(value)
+				index.mayHaveOversized.Store(true)
 			}
 			sizes[entry] = size
 		}

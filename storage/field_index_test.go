@@ -186,3 +186,14 @@ func TestOnlyIndexesOfFormat8ThatLackEntriesAreRebuilt(t *testing.T) {
 		})
 	}
 }
+
+// Format 8 gave members with the same long prefix one entry, and their key no marker.
+func TestEveryWriteMarksAnUnindexedKey(t *testing.T) {
+	var members []string
+	for i := range 900 {
+		members = append(members, fmt.Sprintf(`"%03200d"`, i))
+	}
+	object := vclock.Object{Siblings: []vclock.Sibling{jsonValue(`{"a":[%s]}`, strings.Join(members, ","))}}
+	marker := indexChange{dbKey: record.AppendFieldKey(nil, 0, fields.UnindexedRange.From+"k"), valueSize: 1}
+	assert.Contains(t, diffIndexEntries([]*fieldIndex{{fields: "a"}}, "k", object, object), marker)
+}
