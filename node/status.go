@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 var _ httpapi.Node = (*instance)(nil)
@@ -279,7 +280,7 @@ func (in *instance) Status() api.Node {
 	in.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
 		out.Indexes = append(out.Indexes, api.IndexBuild{
 			Bucket: ring.BucketName(bucket),
-			Index:  index,
+			Index:  fields.Quote(index),
 			Done:   done,
 			Keys:   keys,
 		})

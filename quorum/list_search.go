@@ -68,7 +68,7 @@ func newSearchSource(p *pager, settings *request.Bucket) (*searchSource, *reques
 	case len(indexes) == 0:
 		return nil, request.Reject(api.CodeInvalidArgument, `this bucket has no index: an administrator can add one with PATCH /v1/buckets/BUCKET {"index":[%[1]q]} (rondo buckets set BUCKET --index %[1]s)`, options.By)
 	case !slices.Contains(indexes, options.By):
-		return nil, request.Reject(api.CodeInvalidArgument, "by=%s is not an index of this bucket; it has %s", options.By, strings.Join(indexes, " and "))
+		return nil, request.Reject(api.CodeInvalidArgument, "by=%s is not an index of this bucket; it has %s", options.By, strings.Join(fields.QuoteAll(indexes), " and "))
 	}
 
 	query := fields.Query{By: options.By, Is: options.Is, From: options.From, To: options.To}

@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 // maxItemLine is ten times DynamoDB's limit for an item. A longer line is not parsed as one, which takes
@@ -44,6 +45,7 @@ func settingsForCopy(settings api.Bucket) (api.Bucket, error) {
 
 	settings.Table = json.RawMessage(table.Encode())
 	settings.Index = slices.DeleteFunc(slices.Clone(settings.Index), func(index string) bool {
+		index = fields.Unquote(index)
 		return slices.Contains(indexesWithTTL, index) && !slices.Contains(table.FieldIndexes(), index)
 	})
 	return settings, nil

@@ -17,7 +17,10 @@ var foreignSyntax = []struct {
 }{
 	{regexp.MustCompile(`^\$\.`), "a path begins with the name of a top-level field"},
 	{regexp.MustCompile(`^[-+]|(?i)([ :](asc|desc)|:-1)$`), "an index has no direction, and reverse=true queries it in descending order"},
-	{regexp.MustCompile(`\[.*|\.\*($|\..*)`), "an index finds all members of an array or set, but no position in it, and no field of its elements"},
+	{regexp.MustCompile(`(\[\*?\]|\.\*)$`), "an index matches every member of an array or set"},
+
+	// This matches the whole path, because no other one is equivalent.
+	{regexp.MustCompile(`.*(\[|\.\*\.).*`), "a path consists of names and dots, and cannot select a position in an array or a field of its elements: store the values in an array of their own, and index that"},
 }
 
 var (
@@ -44,7 +47,7 @@ func Unquote(index string) string {
 	}
 	return mapPaths(index, func(path string) string {
 		plain := unescapeName.Replace(strings.TrimSuffix(strings.TrimPrefix(path, quotedPrefix), `"`))
-		if quoteForeignSyntax(plain) != path {
+		if checkPlainPath(plain) != nil || quoteForeignSyntax(plain) != path {
 			return path
 		}
 		return plain

@@ -16,18 +16,19 @@ func TestSyntaxOfOtherDatabasesIsRefused(t *testing.T) {
 		"t,n DESC":     "write n instead",
 		"$.a.tags[*]":  "write a.tags instead",
 		"tags.*":       "write tags instead",
-		"items[0].sku": "no field of its elements",
+		"items[0].sku": "an array of their own, and index that; if the field",
 	} {
 		assert.ErrorContains(t, CheckQuotes(index), want)
 	}
-	for _, index := range []string{"e-mail", "$id", "@type", "desc", "a.-b", `."$.t"`, `."tags[]",."-n"`} {
+	for _, index := range []string{"e-mail", "$id", "@type", "desc", "a.-b", `."$.t"`, `."price [EUR] "`, `."tags[]",."-n"`} {
 		assert.NoError(t, CheckQuotes(index))
+		assert.NoError(t, ValidateDefinitions(Unquote(index)))
 	}
 }
 
 func TestEveryStoredIndexCanBeWritten(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		text := rapid.StringOfN(rapid.RuneFrom([]rune(`a-[$*."\`)), 1, 7, -1).Draw(t, "text")
+		text := rapid.StringOfN(rapid.RuneFrom([]rune(`a- []$*."\`)), 1, 7, -1).Draw(t, "text")
 		for _, stored := range []string{text, PathOf(text)} {
 			if checkPath(stored) != nil {
 				continue

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 const bucketsHelp = `Show and change the settings of buckets.
@@ -242,7 +243,7 @@ func indexesToDrop(ctx context.Context, c *client.Client, bucket string, named [
 		return append([]string{}, current.Index...), nil // encoded as [], not as null
 	}
 	for _, index := range named {
-		if !slices.Contains(current.Index, index) {
+		if !slices.Contains(current.Index, fields.Quote(index)) {
 			err := fmt.Errorf("nothing was changed: bucket %s has no index %q; it has %s", bucket, index, cmp.Or(strings.Join(current.Index, " and "), "none"))
 			return nil, shell.ErrorWithExitCode(shell.ExitNotFound, err, "")
 		}
