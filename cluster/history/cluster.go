@@ -304,6 +304,9 @@ func mergeEvents(events []api.Event) []api.Event {
 func findSameEvent(merged []api.Event, report api.Event) *api.Event {
 	for i := len(merged) - 1; i >= 0 && report.At.Sub(merged[i].At) <= mergeWindow; i-- {
 		event := &merged[i]
+		if mustPrecede(event, &report) {
+			return nil
+		}
 		sameNode := event.Node == report.Node && event.NodeID == report.NodeID
 		sameSubject := event.Kind == report.Kind && sameNode && event.Ring == report.Ring
 		sameAction := event.User == report.User && event.Action == report.Action

@@ -103,6 +103,9 @@ func (l *eventLog) addOrCoalesce(e api.Event) {
 	defer l.mu.Unlock()
 	for i := len(l.entries) - 1; i >= 0 && i >= len(l.entries)-10; i-- {
 		old := &l.entries[i]
+		if mustPrecede(&old.Event, &e) {
+			break
+		}
 		if old.Kind == e.Kind && old.User == e.User && old.Action == e.Action &&
 			e.At.Sub(old.At).Abs() < time.Minute { // the clock may have been set back
 			old.Count++
@@ -115,6 +118,14 @@ func (l *eventLog) addOrCoalesce(e api.Event) {
 	}
 	e.Count = 1
 	l.append(e)
+}
+
+// mustPrecede reports whether two events are different actions on the same target. If the later one were
+// combined with an event before the other, the history would show the wrong last change.
+func mustPrecede(earlier, later *api.Event) bool {
+	areActions := earlier.Kind == operatorAction && later.Kind == operatorAction
+	sameTarget := later.Detail != "" && (earlier.Detail == later.Detail || slices.Contains(earlier.MoreTargets, later.Detail))
+	return areActions && sameTarget && earlier.Action != later.Action
 }
 
 // maxTargets is how many targets of an action an event lists by name.

@@ -617,3 +617,17 @@ func TestPartialCountsAreNoted(t *testing.T) {
 		assert.Equal(t, c.want, c.event.Text != "", "%+v", c.event)
 	}
 }
+
+func TestUndoneActionIsNotCombinedWithItsRepetition(t *testing.T) {
+	r := New(Config{Name: func() string { return "n1" }})
+	start := time.Now().Add(-time.Minute)
+	for i, action := range []string{"disabled", "enabled", "disabled"} {
+		r.RecordAction(start.Add(time.Duration(i)*time.Second), "alice", action, "b")
+	}
+	events := r.events.since(time.Time{}, maxEvents)
+	require.Len(t, events, 3)
+	for i := range events {
+		events[i].SeenBy = []string{fmt.Sprint("n", i)}
+	}
+	assert.Len(t, mergeEvents(events), 3, "through different nodes")
+}

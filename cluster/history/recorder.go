@@ -98,8 +98,8 @@ func (r *Recorder) RecordStart(unclean bool) {
 	r.events.add(e)
 }
 
-// RecordAction adds the event that a user performed an action, such as "changed the settings of
-// bucket", on a target, such as "carts". at is when the request arrived, so that the event precedes
+// RecordAction adds the event that a user performed an action, such as "dropped bucket",
+// on a target, such as "carts". at is when the request arrived, so that the event precedes
 // its effects.
 func (r *Recorder) RecordAction(at time.Time, user, action, to string) {
 	r.events.addOrCoalesce(api.Event{

@@ -102,7 +102,7 @@ type History interface {
 	// Events returns up to limit of the newest events of the last span; 0 means any age.
 	Events(ctx context.Context, span time.Duration, limit int) api.Events
 
-	// RecordAction records an operator's action, such as "changed the settings of bucket", "carts".
+	// RecordAction records an operator's action, such as "dropped bucket", "carts".
 	RecordAction(at time.Time, user, action, target string)
 }
 
