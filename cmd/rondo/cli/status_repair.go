@@ -81,6 +81,10 @@ func nodeWarnings(node *api.Node, reportedGroups map[string]bool) []string {
 		}
 		reportedGroups[name] = true
 	}
+	if len(node.OversizedKeys) > 0 {
+		first := node.OversizedKeys[0]
+		warn("stores oversized keys, such as %s in the index %s.", shell.Quote(first.Bucket+"/"+string(first.Key)), first.Index)
+	}
 	for _, hints := range node.Hints {
 		if hints.Count > 0 && hints.Error != "" {
 			warn("stores %s for %s: %s.", shell.Plural(hints.Count, "hint"), shell.Quote(hints.Target), hints.Error)

@@ -8,6 +8,7 @@ import { h } from './dom.js'
 import { bytes, count, duration, latency, plural, sentence } from './format.js'
 import { checkbox, pollView } from './forms.js'
 import { impairmentsOf, memberBadge } from './health.js'
+import { formatKey, keyFromJSON } from './keys.js'
 import { viewState } from './router.js'
 import { currentHealth, isDown, state, withTimes } from './state.js'
 import { factList, headline, loading, table, titleBar } from './widgets.js'
@@ -94,8 +95,14 @@ function storageCard(status) {
       ['Hints for others', count(hints)],
       ['Tombstones', (tombstones.at_least ? 'at least ' : '') + count(tombstones.waiting)],
       ['Anti-entropy', repairText(status.repair)],
+      status.oversized_keys && ['Oversized keys', oversizedKeysText(status.oversized_keys)],
     ]),
   )
+}
+
+function oversizedKeysText(keys) {
+  const shown = keys.slice(0, 3).map(({ bucket, key }) => `${bucket}/${formatKey(keyFromJSON(key))}`)
+  return shown.join(', ') + (keys.length > shown.length ? ' and more' : '')
 }
 
 function repairText(repair) {
