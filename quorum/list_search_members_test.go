@@ -118,8 +118,8 @@ func TestSearchKeepsSparseOrderUntilAllMembersAreUpgraded(t *testing.T) {
 		first, err := coordinator.List(t.Context(), "orders", options)
 		require.NoError(t, err)
 		assert.Equal(t, []string{"0000"}, first.Keys)
-		forwarded := coordinator.valueToForward(request.Value{Restore: &request.Restore{LimitsEntries: true}})
-		assert.False(t, forwarded.Restore.LimitsEntries, "an older node would reject the flag")
+		forwarded := coordinator.valueToForward(request.Value{Restore: &request.Restore{EnforceEntryLimit: true}})
+		assert.False(t, forwarded.Restore.EnforceEntryLimit, "an older node would reject the flag")
 
 		protocolErr = nil
 		assert.Equal(t, []string{"0002", "0000", "0001"}, searchAllPages(t, c, options), "a search after the upgrade")

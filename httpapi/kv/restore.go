@@ -65,8 +65,8 @@ func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value,
 	}
 	value := request.RestoreValue(versions, revision)
 	value.Restore.IfMissing = op.IfMissing
-	value.Restore.LimitsEntries = !c.User.IsAllowed(auth.Manage, c.Bucket, "") // that user could also drop the index
-	value.Restore.SavedAt = uint64(max(0, op.SavedAt.Sub(time.Unix(0, 0))))    // unlike UnixNano, Sub cannot overflow
+	value.Restore.EnforceEntryLimit = !c.User.IsAllowed(auth.Manage, c.Bucket, "") // a manager could drop the index anyway
+	value.Restore.SavedAt = uint64(max(0, op.SavedAt.Sub(time.Unix(0, 0))))        // unlike UnixNano, Sub cannot overflow
 	return value, nil
 }
 

@@ -60,7 +60,7 @@ func checkSettings(name string, settings request.Bucket) error {
 	return nil
 }
 
-// Reset is like an Update to the default settings, but also frees the space of the bucket's own. It
+// Reset is like an Update to the default settings, but also frees the space that its settings used. It
 // deletes no keys. check is as for Drop.
 func (r *Registry) Reset(ctx context.Context, name string, check func(current request.Bucket) error) error {
 	return r.changeSettings(ctx, name, func(current request.Bucket) (Entry, error) {

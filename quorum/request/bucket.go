@@ -136,7 +136,7 @@ func (b *Bucket) Check() error {
 		return fmt.Errorf("group=%q: use a delimiter of at most %d bytes, such as \"/\"", b.Group, MaxDelimiter)
 	}
 	if b.Merge && strings.Contains(b.Index, ",") {
-		return fmt.Errorf("index %q: with resolve=merge, each index has one field, as in [\"city\",\"since\"]: if two fields are changed through different nodes, no single replica may have both changes", b.Index)
+		return fmt.Errorf("index %q: with resolve=merge, each index has one field, as in [\"city\",\"since\"]: if two fields are changed through different nodes, no single replica may have both changes", fields.SplitDefinitions(b.Index))
 	}
 	if b.TTL != 0 {
 		if err := checkTTL(b.TTL); err != nil {

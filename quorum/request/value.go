@@ -113,9 +113,9 @@ type Restore struct {
 	// SavedAt is api.Operation.SavedAt in nanoseconds since 1970, or 0.
 	SavedAt uint64
 
-	// LimitsEntries applies the limit on index entries, from which a restore is otherwise exempt. Nodes before
+	// EnforceEntryLimit applies the limit on index entries, from which a restore is otherwise exempt. Nodes before
 	// peer.ProtocolIndexEntries cannot decode it.
-	LimitsEntries bool
+	EnforceEntryLimit bool
 }
 
 // RestoreValue returns the value that writes all these versions of a key at once. They must be
@@ -160,7 +160,7 @@ func (r *Restore) check() *Error {
 func (r *Restore) Wire(c *wire.Codec) {
 	c.Uvarint(&r.Revision)
 	hasSavedAt := r.SavedAt != 0
-	c.Bools(&r.IfMissing, &hasSavedAt, &r.LimitsEntries)
+	c.Bools(&r.IfMissing, &hasSavedAt, &r.EnforceEntryLimit)
 	if hasSavedAt {
 		c.Uvarint(&r.SavedAt)
 	}

@@ -28,8 +28,8 @@ var (
 	UnindexedRange = Range{From: string(rune(kindUnindexed)), To: string(rune(kindUnindexed + 1))}
 )
 
-// maxRewriteUsage is the usage up to which any write may replace a larger value. Five replicas can each do
-// that concurrently without exceeding maxStoredUsage.
+// maxRewriteUsage is the multiple of the limits up to which any write may replace a larger value. Five
+// replicas can each do that concurrently without exceeding maxStoredUsage.
 const maxRewriteUsage = 2
 
 // Write describes a client's PUT or PATCH.
@@ -79,16 +79,18 @@ func (w *Write) mayStayOversized(index Index) bool {
 	// The size of a merge must not become the allowance for each of the next concurrent writes, or one
 	// writer could multiply it with every round.
 	if !w.After.IsDocument() {
-		return len(after.multiple) == 1 && usage <= before.largestUsage()
+		replacesAllSiblings := len(after.multiple) == 1
+		return replacesAllSiblings && usage <= before.largestUsage()
 	}
 	written := entriesOf(vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: w.Body}}})
-	return len(written.single)+len(written.multiple) == 0
+	setsMembers := len(written.single)+len(written.multiple) > 0
+	return !setsMembers
 }
 
 func limitError(index Index, hasSiblings bool) error {
 	advice := "remove members until it fits, or store each member under its own key"
 	if hasSiblings {
-		advice = "its siblings count too, even expired ones, so write with the context of a new read, and remove members until it fits"
+		advice = "siblings count too, even expired ones, so read the key again, and write a value that fits with that context"
 	}
 	return fmt.Errorf("the key would exceed the limit of %d entries or %d KiB in the index %s, which has an entry for each combination of the members of its arrays and sets: %s", MaxEntries, MaxEntryBytes>>10, Quote(index.Fields), advice)
 }

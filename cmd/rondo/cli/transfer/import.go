@@ -33,7 +33,7 @@ than --timeout (default 20s), the key can get two equal siblings.
 With --resume, progress is recorded in a checkpoint file, which is synced every
 second and at the end. After a crash or a power failure, the same command
 continues from the checkpoint and repeats at most the last second. Lines that
-can never be stored, such as invalid JSON or an oversized key, are listed with
+can never be stored, such as invalid JSON or too long a key, are listed with
 their line numbers, and the exit code is 1.
 
 For all fields of a line, and the limits, see docs/api/export.md.`
