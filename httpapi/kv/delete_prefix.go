@@ -118,7 +118,11 @@ func (h *Handlers) deletePage(ctx context.Context, c *call.Call, cursor string) 
 	// Only the keys that failed are retried: another client may have written the others again.
 	remaining := page.Keys
 	for attempt := 1; len(remaining) > 0; attempt++ {
+		before := len(remaining)
 		remaining, err = h.deleteKeys(ctx, c.BucketID, remaining, options)
+		if len(remaining) < before {
+			attempt = 1 // keys with many index entries may need many batches
+		}
 		if err != nil && !waitForRetry(ctx, attempt) {
 			return len(page.Keys) - len(remaining), "", err
 		}

@@ -104,3 +104,26 @@ func TestDeletePageRetriesOnlyFailedKeys(t *testing.T) {
 		}
 	})
 }
+
+// slowCoordinator lists more keys than a page has attempts, and deletes only the first of each batch.
+type slowCoordinator struct{ Coordinator }
+
+func (slowCoordinator) List(context.Context, string, quorum.ListOptions) (quorum.ListPage, error) {
+	return quorum.ListPage{Keys: make([]string, 2*pageAttempts)}, nil
+}
+
+func (slowCoordinator) Batch(_ context.Context, _ []quorum.Read, writes []quorum.Write, _ *budget.Share) error {
+	for i := 1; i < len(writes); i++ {
+		writes[i].Err = request.Reject(api.CodeOverloaded, "too slow")
+	}
+	return nil
+}
+
+func TestDeletePageContinuesWhileItMakesProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		handlers := New(Config{Coordinator: slowCoordinator{}, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}})
+		deleted, _, err := handlers.deletePage(t.Context(), &call.Call{}, "")
+		assert.NoError(t, err)
+		assert.Equal(t, 2*pageAttempts, deleted)
+	})
+}
