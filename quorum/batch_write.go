@@ -73,7 +73,7 @@ type batchedWrite struct {
 	item *Write
 }
 
-// batchProgress is shared by the writes of one coordinateBatch. Only the store's goroutine changes it.
+// batchProgress is shared by the writes of one coordinateBatch. Only the store's goroutine uses it.
 type batchProgress struct {
 	// lastStart is when a third of the time has passed. After half of it, the disk is considered stalled.
 	lastStart time.Time
@@ -99,8 +99,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 	var writes []batchedWrite
 	var updates []storage.Write // parallel to writes
 	size := 0
-	deadline, _ := ctx.Deadline()
-	progress := &batchProgress{lastStart: time.Now().Add(time.Until(deadline) / 3)}
+	progress := &batchProgress{}
 	for _, p := range c.planBatch(ctx, items, putSingly) {
 		w := c.newWrite(&p.writePlan)
 		w.version.Base = p.base
@@ -119,7 +118,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 		return
 	}
 
-	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, writes, updates, progress.lastStart) })
+	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, writes, updates, progress) })
 	if !started {
 		for _, w := range writes {
 			w.firstRound.cohort.Leave()
@@ -138,12 +137,14 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 
 // updateInSteps stores and sends the writes of a batch. That takes one step, unless they replace large
 // values: reading all of those could take so long that no write would be acknowledged. It refuses the
-// writes that are left after lastStart.
-func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, updates []storage.Write, lastStart time.Time) {
+// writes that are left after a third of the time.
+func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, updates []storage.Write, progress *batchProgress) {
+	deadline, _ := ctx.Deadline()
+	progress.lastStart = time.Now().Add(time.Until(deadline) / 3)
 	for len(writes) > 0 {
 		count := c.countForStep(updates)
 		c.store.WriteAll(updates[:count])
-		if time.Now().After(lastStart) {
+		if time.Now().After(progress.lastStart) {
 			for ; count < len(updates); count++ {
 				updates[count].Err = batchOverdueError()
 			}
