@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/client/admin"
@@ -121,6 +122,15 @@ func TestHintsDeliverEverything(t *testing.T) {
 	if err := inspect.Equal(t.Context(), adminAPIs(rest...)); err == nil {
 		t.Error("all owners are equal although one is away: nothing is tested")
 	}
+
+	// write ends with a few random keys. Two concurrent blind writes of one key read it, and may repair it.
+	earlierRepairs := map[string]float64{}
+	for _, n := range adminAPIs(rest...) {
+		m, err := n.Metrics(t.Context())
+		require.NoError(t, err)
+		earlierRepairs[n.Name] = m.Sum("rondo_read_repairs_total")
+	}
+
 	began := time.Now()
 	away.start()
 	away.waitReady(30 * time.Second)
@@ -137,9 +147,7 @@ func TestHintsDeliverEverything(t *testing.T) {
 	for _, n := range adminAPIs(nodes...) {
 		m, err := n.Metrics(t.Context())
 		require.NoError(t, err)
-		if exchanges, repairs := m.Sum("rondo_antientropy_exchanges_total"),
-			m.Sum("rondo_read_repairs_total"); exchanges+repairs > 0 {
-			t.Errorf("%s: got %v exchanges and %v read repairs, want 0 of each", n.Name, exchanges, repairs)
-		}
+		assert.Zero(t, m.Sum("rondo_antientropy_exchanges_total"), "exchanges of %s", n.Name)
+		assert.Equal(t, earlierRepairs[n.Name], m.Sum("rondo_read_repairs_total"), "read repairs of %s", n.Name)
 	}
 }
