@@ -111,9 +111,27 @@ type WatchEvent struct {
 	Values  []Value `json:"values,omitempty"` // none = deleted or expired
 	// Reset means that changes may have been missed, so the client must read all keys again.
 	Reset bool `json:"reset,omitempty"`
-	// ResumeToken, if set, is a position from which a new request to the same node can resume.
+	// Reason is the cause of a reset.
+	Reason ResetReason `json:"reason,omitempty"`
+	// ResumeToken, if set, is an opaque position from which a new request can resume: through any node if
+	// the bucket has Bucket.KeepChanges, and otherwise through the same node.
 	ResumeToken string `json:"resume_token,omitempty"`
+	// More means that the stream has not caught up at ResumeToken. It is set only with Bucket.KeepChanges.
+	More bool `json:"more,omitempty"`
 }
+
+// ResetReason says why a watch could not resume. Later versions may add reasons.
+type ResetReason string
+
+// The reasons for a reset.
+const (
+	ResetNoToken        ResetReason = "no_token"         // the watch has started without a token
+	ResetInvalidToken   ResetReason = "invalid_token"    // it is damaged, or is for another cluster, bucket or prefix
+	ResetChangesNotKept ResetReason = "changes_not_kept" // the bucket does not have Bucket.KeepChanges
+	ResetBucketChanged  ResetReason = "bucket_changed"   // it was dropped, resolve has changed, or KeepChanges was off
+	ResetChangesTrimmed ResetReason = "changes_trimmed"  // unread changes were too old, or took too much space
+	ResetChangesLost    ResetReason = "changes_lost"     // too many nodes were removed, or have lost data
+)
 
 // BulkDeleteProgress is one progress line of a bulk delete.
 type BulkDeleteProgress struct {
