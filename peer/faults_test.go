@@ -64,7 +64,7 @@ func TestHelloRefusals(t *testing.T) {
 		{"cluster name", func(c *Config) { c.Cluster = "other" }, idB, `belongs to cluster \"test\", not \"other\"`},
 		{"cluster identity", func(c *Config) { c.ClusterID = func() string { return "two" } }, idB, "another cluster of the same name"},
 		{"node", func(*Config) {}, "cccc", "expects another node (cccc)"},
-		{"version", func(c *Config) { c.versions = versionRange{9, 10} }, idB, "speaks protocol versions 6 to 8, not 9 to 10: upgrade node " + string(idA)},
+		{"version", func(c *Config) { c.versions = versionRange{10, 11} }, idB, "speaks protocol versions 6 to 9, not 10 to 11: upgrade node " + string(idA)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var onServer, onClient journal

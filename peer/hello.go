@@ -17,7 +17,7 @@ import (
 // node. Versions 1 to 5 were never released.
 const (
 	ProtocolMin = 6
-	ProtocolMax = 8
+	ProtocolMax = 9
 )
 
 // ProtocolExpiryMarkers is the first protocol version in which objects may have expiry markers. Like
@@ -27,6 +27,10 @@ const ProtocolExpiryMarkers = 7
 // ProtocolIndexEntries is the first protocol version in which compound indexes have entries for members and
 // missing fields, and a forwarded restore can be subject to the limit on index entries.
 const ProtocolIndexEntries = 8
+
+// ProtocolChangeLogs is the first protocol version in which buckets can keep their changes, and layouts count
+// departures.
+const ProtocolChangeLogs = 9
 
 // next is "1" in a test build that poses as the following release, to test rolling upgrades:
 // go build -ldflags "-X github.com/rondodb/rondo/peer.next=1".

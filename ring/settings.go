@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 )
 
 const (
@@ -32,6 +33,12 @@ const (
 	BackupSecret Part = 9  // random bytes that protect the metadata of encrypted backups
 	Lineage      Part = 10 // the marks that distinguish the cluster from its clones
 )
+
+// ChangeLog describes the log of changed keys that each store keeps for a bucket with keep_changes.
+type ChangeLog struct {
+	ID   uint64        // random and not 0; see bucket.Entry.ChangeLogID
+	Keep time.Duration // how long entries are kept
+}
 
 // settings are agreed on by the members and distributed together with the ring.
 type settings struct {

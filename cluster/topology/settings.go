@@ -28,6 +28,21 @@ func (m *Manager) ChangeSettings(ctx context.Context, change func(current *ring.
 	})
 }
 
+// IsNewest reports whether a majority of a layout's voters responds, and none of them has a later revision.
+func (m *Manager) IsNewest(ctx context.Context, layout *ring.Layout) bool {
+	var voters []ring.NodeID
+	for _, voter := range layout.Voters() {
+		voters = append(voters, voter.ID)
+	}
+	responses := revisionsMethod.CallAll(ctx, m.config.RPC, voters, struct{}{})
+	for _, response := range responses {
+		if max(response.Revision, response.Pending) > layout.Revision() {
+			return false
+		}
+	}
+	return len(responses) > len(voters)/2
+}
+
 // ChangePart has the members agree on a new value for a part of the layout, in the same way as
 // ChangeSettings.
 func (m *Manager) ChangePart(ctx context.Context, number ring.Part, change func(current []byte) (next []byte, err error)) error {
