@@ -63,7 +63,7 @@ func (d *DiskSpace) runReclaimLoop() {
 				d.garbage[i].Store(1 << 40)
 			}
 		}
-		err := errors.Join(d.compactSlowRange(offset), d.reclaimPartitions(offset))
+		err := errors.Join(d.reclaimChangeLogs(), d.compactSlowRange(offset), d.reclaimPartitions(offset))
 		if err != nil && !d.db.isClosing() {
 			d.db.log.Warn("cannot reclaim the space of deleted data; retrying in a minute", "error", err)
 			d.db.sleep(maxRetryDelay)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -47,7 +48,28 @@ func (m *MerkleTrees) Scrub(partition int, pace func(bytes int) error) (ScrubRes
 			return result, fmt.Errorf("scrub partition %d: %w", partition, err)
 		}
 	}
-	return result, nil
+	return result, wrapError("scrub change logs", m.scrubChangeLogs(pace, &result))
+}
+
+// scrubChangeLogs scrubs the next part of the change logs. They belong to no partition, so each takes a share.
+func (m *MerkleTrees) scrubChangeLogs(pace func(bytes int) error, result *ScrubResult) error {
+	logs := m.changes.Stats()
+	if len(logs) == 0 {
+		return nil
+	}
+	share := 0
+	for _, log := range logs {
+		share += int(log.Bytes) / m.groups.partitions
+	}
+	keys := cmp.Or(m.changes.unscrubbed.Swap(nil), record.KeySpaceRange(record.SpaceChanges))
+	return ignoreStopScan(m.scrubDerivedRecords(keys, func(bytes int) error {
+		share -= bytes
+		if share >= 0 || bytes < scrubStepBytes {
+			return pace(bytes)
+		}
+		m.changes.unscrubbed.Store(keys)
+		return cmp.Or(pace(bytes), errStopScan)
+	}, result))
 }
 
 // scrubObjects scrubs the objects of a partition, and the leaves that they belong to.

@@ -152,6 +152,7 @@ func (o *Objects) shrinkExpired(key ring.Key, cutoff uint64) (shrunk, needsLeade
 		return false, old.IsRegister() && old.Siblings[0].Expired(cutoff), nil
 	}
 
+	w.skipOnChange = true                               // the expiry itself is reported
 	w.newValue = append(w.newValue[:0], absentValue...) // room for the digest
 	w.newValue = vclock.AppendObject(w.newValue, result)
 	err = o.replaceObject(w, w.newValue, old, result)

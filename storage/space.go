@@ -20,9 +20,10 @@ const spaceCheckInterval = time.Second
 // DiskSpace monitors the free space of the volume, so that the database never runs out of it, and
 // reclaims the space of deleted data (compact.go). It is safe for concurrent use.
 type DiskSpace struct {
-	db     *database
-	groups *groupTable
-	volume *diskReserve
+	db      *database
+	groups  *groupTable
+	volume  *diskReserve
+	changes *ChangeLogs
 
 	// garbage estimates, by partition, the bytes deleted from objects less those written later. An
 	// extra last element does the same for hints and dropped field indexes. It is set by init.

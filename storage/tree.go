@@ -25,6 +25,7 @@ type MerkleTrees struct {
 	groups   *groupTable
 	listing  *ListingIndex
 	recovery *Recovery
+	changes  *ChangeLogs
 
 	// generation identifies the valid trees. A start that may have lost records, or finds no trees,
 	// begins a new generation on disk. Each partition's trees are then rebuilt in the background and
