@@ -220,6 +220,11 @@ func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead)
 			batches = addToReadBatch(batches, a, i, withObject)
 			withObject = false
 		}
+		for i := range (a.missingIncluded() &^ a.tally.Asked).All() {
+			a.tally.RecordRequest(i)
+			a.results[i].sentAt = now
+			batches = addToReadBatch(batches, a, i, false)
+		}
 	}
 	if len(batches) == 0 || ctx.Err() != nil {
 		return false
@@ -274,7 +279,7 @@ func (a *batchedRead) needsRepair() bool {
 // repairAndFinish returns the result of the read if the objects of a quorum are known, and Get would return what
 // they merge to. If needsRepair is true, it first waits for that repair.
 func (a *batchedRead) repairAndFinish(ctx context.Context) (ReadResult, bool) {
-	if a.tally.Verdict() != tally.Won {
+	if a.tally.Verdict() != tally.Won || a.missingIncluded() != 0 {
 		return ReadResult{}, false
 	}
 	merged := a.tally.Merged()
@@ -403,6 +408,9 @@ func canDoWithout(overdue map[*readBatch]bool) bool {
 	stranded := 0
 	for batch := range overdue {
 		for _, a := range batch.reads {
+			if a.included&a.tally.InFlight() != 0 {
+				return false
+			}
 			others := a.ranking.usableSet &^ (a.tally.Failed | a.tally.InFlight())
 			if !a.target.sloppy && a.target.need.Shortfall(others) != 0 {
 				stranded++

@@ -141,7 +141,7 @@ func (r *read) newAttempt(t *target) readAttempt {
 		a.options.Session = nil // a linearizable read is never behind a session
 	}
 	a.askAll = r.askAll
-	a.repairsItself = r.askAll || r.options.forWrite
+	a.repairsItself = r.askAll || r.options.forWrite || a.included != 0
 	a.fetched = r.fetched
 	a.noHintsForKey = r.noHintsUnder == t.layout
 

@@ -24,6 +24,9 @@ type readAttempt struct {
 	// candidates holds the replicas that may be asked.
 	candidates tally.Set
 
+	// included holds the replicas that are asked for ReadOptions.Include.
+	included tally.Set
+
 	// repairsItself makes the attempt fetch and repair differing objects. Other attempts stop with
 	// digestMismatch, and leave that to joinReadRepair.
 	repairsItself bool
@@ -59,6 +62,7 @@ func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt
 		options:      options,
 		linearizable: t.bucket.Linearizable,
 		candidates:   t.need.CountedReplicas(),
+		included:     t.replicasToInclude(options.Include),
 		tally:        tally.Read{RequiredQuorums: t.need},
 	}
 }
@@ -86,6 +90,9 @@ func (a *readAttempt) run(ctx context.Context) (ReadResult, *request.Error) {
 		}
 		if a.options.everyOwner {
 			a.awaitEveryOwner(ctx)
+		}
+		if a.missingIncluded() != 0 {
+			a.awaitIncluded(ctx)
 		}
 
 		merged := a.tally.Merged()
@@ -140,7 +147,7 @@ func (a *readAttempt) sendFirstRequests(ctx context.Context) {
 	var chosen [tally.MaxReplicas]int8
 	n := 0
 	for _, i := range a.ranking.order[:a.ranking.usable] {
-		if a.askAll || a.tally.RequestShortfall().Has(int(i)) {
+		if a.askAll || a.included.Has(int(i)) || a.tally.RequestShortfall().Has(int(i)) {
 			a.tally.RecordRequest(int(i))
 			chosen[n] = i
 			n++

@@ -136,7 +136,7 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 		return a.resultForWrite(merged), nil
 	}
 	observer := a.c.config.Observer
-	result := ReadResult{Object: version.ResolveSiblings(a.target.bucket.Type(), merged), Receipt: a.receipt()}
+	result := ReadResult{Object: version.ResolveSiblings(a.target.bucket.Type(), merged), Receipt: a.receipt(), Omitted: a.omittedNodes()}
 	agreed := a.tally.ReplicasAgree()
 	if result.Receipt.Fallbacks > 0 {
 		observer.Event(EventFallbackRead, result.Receipt.Fallbacks)

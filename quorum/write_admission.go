@@ -205,6 +205,9 @@ func (t *Ticket) add(key ring.Key, options WriteOptions, valueBytes int) {
 		t.byBucket[key.Bucket] = d
 	}
 	d.bytes += admission.KeyOverhead + len(key.Name) + valueBytes
+	if replicas.bucket.KeepChanges != 0 {
+		d.bytes += changeLogCost(key)
+	}
 	d.flow.Class = admission.SizeClass(d.bytes)
 	if backlog > d.backlog {
 		d.slowest = replicas
@@ -214,6 +217,10 @@ func (t *Ticket) add(key ring.Key, options WriteOptions, valueBytes int) {
 		d.flow.Bucket = ""
 	}
 }
+
+// changeLogCost estimates the bytes that a write adds through the change log: its entry, that of its expiry, and
+// their deletions.
+func changeLogCost(key ring.Key) int { return admission.KeyOverhead/2 + 3*len(key.Name) }
 
 // await returns nil once the writes may start. It leaves them half of the time, because a write that starts
 // too late ends with an unknown outcome.
