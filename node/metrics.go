@@ -84,6 +84,20 @@ var instanceMetrics = metrics.Table[*instance]{
 		}),
 	metrics.Value(metrics.Requests.Gauge("rondo_watch_log_bytes", "Approximate memory for the keys of watched buckets that have changed in the last ten minutes. It is limited to about 32 MiB."),
 		func(in *instance) any { return in.changes.LogBytes() + in.watchers.LogBytes() }),
+	metrics.Series(metrics.Storage.Gauge("rondo_change_log_bytes", "Size of this node's log of changed keys before compression, by bucket with keep_changes."),
+		func(in *instance, emit metrics.Emit) {
+			for id, log := range in.store.Changes().Stats() {
+				emit(log.Bytes, "bucket", ring.BucketName(id))
+			}
+		}),
+	metrics.Series(metrics.Storage.Gauge("rondo_change_log_age_seconds", "Age of the oldest entry in this node's log of changed keys, by bucket with keep_changes; 0 if it is empty."),
+		func(in *instance, emit metrics.Emit) {
+			for id, log := range in.store.Changes().Stats() {
+				emit(log.Age.Seconds(), "bucket", ring.BucketName(id))
+			}
+		}),
+	metrics.Value(metrics.Storage.Gauge("rondo_change_log_limit_bytes", "Limit for the sum of rondo_change_log_bytes, at which entries are trimmed before keep_changes has passed. It shrinks when the volume is nearly full."),
+		func(in *instance) any { return in.store.Changes().MaxBytes() }),
 	metrics.Series(metrics.Requests.Gauge("rondo_http_certificate_expiry_seconds", "Time until the TLS certificate in RONDO_HTTP_CERT expires; negative once it has. Absent without that setting."),
 		func(in *instance, emit metrics.Emit) {
 			if in.https != nil {

@@ -8,6 +8,9 @@
 // Invariant: after the last write of a key, a watcher is either notified at a time when its quorum
 // read includes that write, or it is reset. docs/design/watch.md has the argument.
 //
+// For a bucket with keep_changes, the stores also have durable logs (storage.ChangeLogs). A Feed reads those,
+// and its tokens are valid on every node. See docs/design/change-feed.md.
+//
 // Files:
 //
 //	source.go      Source: the change logs of the local store
@@ -18,4 +21,8 @@
 //	topic.go       the state of one watched bucket in a hub
 //	scope.go       from which owners a watcher needs notifications
 //	watcher.go     Watcher: one client's subscription
+//	feed.go        Feed: following the durable logs through ring changes and losses
+//	page.go        Page: advancing a feed past the keys that were delivered
+//	tail.go        the request for a durable log, and sharing it between feeds
+//	token.go       the position of a feed
 package watch

@@ -47,6 +47,9 @@ type topic struct {
 
 	prefixes prefixSet // selects at least the keys of all watchers; sent with each poll
 	prunedAt time.Time // when prefixes was last pruned
+
+	tails    map[ring.NodeID]*tail // of the durable logs, if the bucket has them
+	tailsKey tailsKey
 }
 
 // keyFilter selects one key, or all keys with a prefix.

@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -143,10 +144,11 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 	}
 	if changes.Reset || len(s.pending) > maxPendingKeys {
 		clear(s.pending)
-		clear(s.sentETags)
-		s.resumeToken = changes.ResumeToken
-		s.sentSinceToken = false
-		s.sendTokenLine(`"reset":true,`)
+		reason := api.ResetChangesNotKept
+		if s.resumeToken == "" {
+			reason = api.ResetNoToken
+		}
+		s.sendReset(reason, changes.ResumeToken)
 	}
 
 	for key, expiry := range s.expiries {
@@ -155,6 +157,13 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 			delete(s.expiries, key)
 		}
 	}
+}
+
+func (s *watchStream) sendReset(reason api.ResetReason, token string) {
+	clear(s.sentETags)
+	s.resumeToken = token
+	s.sentSinceToken = false
+	s.sendTokenLine(`"reset":true,"reason":"` + string(reason) + `",`)
 }
 
 // sendPendingKeys sends each pending key that can be read. It returns false if the stream must end.
@@ -186,16 +195,18 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budget.Window) error {
 	memory := s.call.Memory.NewSibling()
 	defer memory.Release()
-	// A sloppy read could miss the change, and no further notification would correct that.
-	options := quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: &memory}
-	reads, err := s.handlers.readForWatcher(ctx, s.call, keys, options)
-	if err != nil {
+	reads := make([]quorum.Read, len(keys))
+	for i, key := range keys {
+		reads[i] = s.newRead(key, &memory)
+	}
+	if err := s.handlers.readForWatcher(ctx, s.call, reads); err != nil {
 		return err
 	}
 
 	for i, read := range reads {
 		if read.Err == nil {
 			window.Observe(vclock.EncodedSize(read.Result.Object))
+			s.scheduleExpiry(keys[i], read.Result.Object)
 			s.sendKey(keys[i], read.Result.Object)
 			delete(s.pending, keys[i])
 		}
@@ -206,6 +217,12 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budge
 	return nil
 }
 
+// newRead returns a read for readForWatcher. A sloppy one could miss the change, and no further notification
+// would correct that.
+func (s *watchStream) newRead(key string, memory *budget.Share) quorum.Read {
+	return quorum.Read{Key: ring.Key{Name: key}, Options: quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: memory}}
+}
+
 // isInvalidRead reports whether retrying a read cannot help, because the bucket has become one that
 // rejects the stream's level. When the client reconnects, it gets a suitable level or an error.
 func isInvalidRead(err error) bool {
@@ -213,13 +230,16 @@ func isInvalidRead(err error) bool {
 	return ok && rejection.Code == api.CodeInvalidArgument
 }
 
-// sendKey sends the state of a key, unless the client already has it.
-func (s *watchStream) sendKey(key string, object vclock.Object) {
+// scheduleExpiry arranges to read a key again if no owner will announce the expiry of one of its values.
+func (s *watchStream) scheduleExpiry(key string, object vclock.Object) {
 	expiry := unannouncedExpiry(object, s.call.Now())
 	if expiry != 0 && len(s.expiries) < maxPendingKeys {
 		s.expiries[key] = expiry
 	}
+}
 
+// sendKey sends the state of a key, unless the client already has it.
+func (s *watchStream) sendKey(key string, object vclock.Object) {
 	etag := etagOf(s.call, key, object)
 	if s.sentETags[key] == etag {
 		return

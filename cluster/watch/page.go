@@ -1,0 +1,240 @@
+package watch
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/record"
+)
+
+// Page is a set of changed keys from a Feed. The caller reads the keys from NextKeys, reports each to
+// Delivered, and calls Finish. A cursor passes an entry only when its keys were delivered from reads that
+// included the entry's node. Page is not safe for concurrent use.
+type Page struct {
+	// Reset, unless it is "", says why the client must read all keys again. Only Token may be called then.
+	Reset api.ResetReason
+
+	feed   *Feed
+	sets   readSets
+	logs   map[ring.NodeID]*nodePage // of the nodes that have responded
+	keys   []*ChangedKey             // ordered by their first stamps
+	byName map[string]*ChangedKey
+
+	foundTrimmed bool // unread entries were trimmed
+	foundLoss    bool // a log was lost since the previous page
+	lacksLog     bool // a node has not responded
+}
+
+// ChangedKey is a key of a page.
+type ChangedKey struct {
+	Name      string
+	Reporters []ring.NodeID // the nodes that have logged it, which its read must include
+
+	stamp       uint64
+	isDelivered bool
+}
+
+// nodePage is the part of a page that comes from one node. Its entries are removed as they are delivered.
+type nodePage struct {
+	logPage
+	node    ring.NodeID
+	cursor  *cursor
+	isEarly bool // it ends before an expiry that lies in this node's future
+}
+
+// newPage counts the lost logs, and collects the keys of the others.
+func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
+	p := &Page{feed: f, sets: sets, logs: map[ring.NodeID]*nodePage{}, byName: map[string]*ChangedKey{}}
+	f.cursors = slices.DeleteFunc(f.cursors, func(c cursor) bool {
+		isGone := c.hasLeft && responses[c.node] == nil
+		if isGone {
+			f.vanished++
+			p.foundLoss = true
+		}
+		return isGone
+	})
+
+	cut := uint64(endOfLog)
+	for i := range f.cursors {
+		c := &f.cursors[i]
+		if f.skips(c) {
+			continue
+		}
+		log := responses[c.node]
+		if log == nil { // the cursor waits for its node
+			c.isRemote = false
+			p.lacksLog = true
+			continue
+		}
+		p.addLog(c, log)
+		if log.More && !c.isStalled {
+			cut = min(cut, log.To)
+		}
+	}
+
+	now := uint64(f.logs.Now().UnixNano())
+	for _, log := range p.logs {
+		// Long logs are cut at one stamp, so that the owners' entries for a write fall into the same page.
+		if log.More && !log.cursor.isStalled {
+			log.cutAt(cut)
+		}
+		// This node decides what has expired, so it must not pass an expiry before its own time does.
+		if i := slices.IndexFunc(log.Changes, func(c record.Change) bool { return c.Expiry > now }); i >= 0 {
+			log.cutAt(log.Changes[i].Stamp - 1)
+			log.isEarly = true
+		}
+		log.cursor.isStalled = false
+		p.addKeys(log)
+	}
+	slices.SortStableFunc(p.keys, func(a, b *ChangedKey) int { return cmp.Compare(a.stamp, b.stamp) })
+	return p
+}
+
+// addLog adds a node's response, and checks that it continues where the cursor is.
+func (p *Page) addLog(c *cursor, log *nodePage) {
+	hasGap := log.From != c.stamp || log.Generation != c.generation
+	// What a remote log has lost before the consumer moved reaches the logs of its first region.
+	if hasGap && !c.isRemote {
+		c.isLost = true
+		p.foundLoss = true
+		p.foundTrimmed = p.foundTrimmed || log.From > c.stamp
+	}
+	c.isRemote = false
+	c.generation = log.Generation
+	c.stamp = log.From
+	log.cursor = c
+	p.logs[log.node] = log
+}
+
+func (l *nodePage) cutAt(stamp uint64) {
+	l.To = max(l.From, stamp)
+	l.Changes = l.Changes[:l.countUpTo(stamp)]
+}
+
+func (p *Page) addKeys(log *nodePage) {
+	for _, change := range log.Changes {
+		for _, name := range change.Names {
+			if !strings.HasPrefix(name, p.feed.watcher.filter.key) {
+				continue
+			}
+			key := p.byName[name]
+			if key == nil {
+				key = &ChangedKey{Name: name, stamp: change.Stamp}
+				p.byName[name] = key
+				p.keys = append(p.keys, key)
+			}
+			key.stamp = min(key.stamp, change.Stamp)
+			if !slices.Contains(key.Reporters, log.node) {
+				key.Reporters = append(key.Reporters, log.node)
+			}
+		}
+	}
+}
+
+// NextKeys returns up to limit of the oldest keys that are still to be read.
+func (p *Page) NextKeys(limit int) (keys []*ChangedKey) {
+	for _, key := range p.keys {
+		key.Reporters = slices.DeleteFunc(key.Reporters, func(node ring.NodeID) bool { return p.logs[node].cursor.isStalled })
+		switch {
+		case len(keys) == limit:
+			return keys
+		case !key.isDelivered && len(key.Reporters) > 0:
+			keys = append(keys, key)
+		case len(keys) == 0:
+			p.keys = p.keys[1:]
+		}
+	}
+	return keys
+}
+
+// Delivered records that a key was sent, from a read that has included all its reporters except omitted.
+// Their logs stall before the key, and are tried again by the next page. If the read has failed, all
+// reporters count as omitted.
+func (p *Page) Delivered(key *ChangedKey, omitted []ring.NodeID) {
+	for _, node := range omitted {
+		p.advance(p.logs[node])
+		p.logs[node].cursor.isStalled = true
+	}
+	key.isDelivered = true
+}
+
+// advance moves the cursor of a log past the entries whose keys have been delivered.
+func (p *Page) advance(log *nodePage) {
+	if log.cursor.isStalled {
+		return
+	}
+	isPending := func(name string) bool {
+		key := p.byName[name]
+		return key != nil && !key.isDelivered
+	}
+	for len(log.Changes) > 0 {
+		if slices.ContainsFunc(log.Changes[0].Names, isPending) {
+			return
+		}
+		log.cursor.stamp = log.Changes[0].Stamp
+		log.Changes = log.Changes[1:]
+	}
+	log.cursor.stamp = log.To
+}
+
+// Token returns the position after the keys that have been delivered so far.
+func (p *Page) Token() string {
+	for _, log := range p.logs {
+		p.advance(log)
+	}
+	return p.feed.token()
+}
+
+// Progress says how far a feed is after a page.
+type Progress int
+
+// The values of Progress.
+const (
+	CaughtUp Progress = iota // enough logs were read to their ends to cover every write at quorum
+	Behind                   // the next page has more changes
+	Blocked                  // too many logs or keys cannot be read now
+)
+
+// Finish ends a page for which NextKeys has no more keys, and returns the token.
+func (p *Page) Finish() (token string, progress Progress) {
+	f := p.feed
+	isAtEnd := map[uint64]bool{}
+	isComplete := !p.lacksLog
+	mayClearLosses := !p.foundLoss && p.sets.layout.Phase() == ring.Stable
+	for _, log := range p.logs {
+		p.advance(log)
+		mustWait := log.cursor.isStalled || log.isEarly
+		if log.More && !mustWait {
+			progress = Behind
+		}
+		isAtEnd[log.cursor.node] = !log.More && !mustWait
+		isComplete = isComplete && isAtEnd[log.cursor.node]
+		mayClearLosses = mayClearLosses && !log.Recovering
+	}
+
+	f.cursors = slices.DeleteFunc(f.cursors, func(c cursor) bool {
+		isDrained := c.hasLeft && isAtEnd[c.node]
+		if isDrained && c.isLost {
+			f.vanished++
+		}
+		return isDrained
+	})
+	if isComplete && mayClearLosses {
+		f.vanished = 0
+		f.tolerable = f.tolerableLosses(p.sets)
+		for i := range f.cursors {
+			f.cursors[i].isLost = false
+		}
+	}
+
+	if progress == CaughtUp && !isComplete {
+		awaitsFormerMember := slices.ContainsFunc(f.cursors, func(c cursor) bool { return c.hasLeft })
+		if awaitsFormerMember || !p.sets.hasCoverage(func(node ring.NodeID) bool { return isAtEnd[hashOf(node)] }) {
+			progress = Blocked
+		}
+	}
+	return f.token(), progress
+}
