@@ -12,8 +12,8 @@ import (
 // changeLogRetry is the delay after a failure in the maintenance of the change logs.
 const changeLogRetry = 10 * time.Second
 
-func (in *instance) changeLogs() *watch.Logs {
-	return &watch.Logs{
+func (in *instance) changeLogs() watch.Logs {
+	return watch.Logs{
 		RPC:       in.rpc,
 		ReadLocal: in.store.Changes().Read,
 		Settings:  in.buckets.ChangeLogs,

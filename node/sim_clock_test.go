@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/storage"
@@ -30,6 +31,8 @@ type clockLog struct {
 func (l *clockLog) observe(h *simHost, part any) {
 	switch c := part.(type) {
 	case *storage.Config:
+		c.Now = l.wrap(h, c.Now)
+	case *watch.Logs:
 		c.Now = l.wrap(h, c.Now)
 	case *antientropy.Config:
 		c.Now = l.wrap(h, c.Now)

@@ -43,6 +43,7 @@ func TestGoldenSamples(t *testing.T) {
 		layout("automatic removal", removing),
 		layout("joint phase", joint),
 		layout("after an automatic removal", removed),
+		layout("departures", removed.WithDeparturesSince(joint)),
 		layout("forced failover", failover),
 		layout("rebuild", rebuild),
 		layout("founding", founded),

@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"testing"
+	"time"
 
 	"github.com/rondodb/rondo/internal/test/golden"
 	"github.com/rondodb/rondo/quorum/request"
@@ -9,6 +10,8 @@ import (
 
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
+	keeping := request.DefaultBucket
+	keeping.KeepChanges = time.Hour
 	golden.Check(t,
 		golden.Constant("version", FormatVersion),
 		golden.Wire("settings", entryList{
@@ -16,5 +19,6 @@ func TestGoldenSamples(t *testing.T) {
 			{name: "dropped", entry: Entry{Settings: request.DefaultBucket, UsesDefaults: true, Generations: Generations{Current: 3, AfterLastDrop: 2}}},
 			{name: "unused", entry: Entry{Settings: request.DefaultBucket, Unused: true}},
 		}),
+		golden.Wire("change log", entryList{{name: "b", entry: Entry{Settings: keeping, ChangeLogID: 1}}}),
 	)
 }

@@ -1,0 +1,133 @@
+package watch
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/record"
+)
+
+// newTestFeed returns a feed at the beginning of the logs of a ring, for a bucket with three replicas.
+func newTestFeed(t *testing.T, nodes int) (*Feed, readSets) {
+	var members []ring.Member
+	for i := range nodes {
+		members = append(members, ring.Member{ID: feedNode(i), Name: fmt.Sprint("n", i), Weight: 1})
+	}
+	layout, err := ring.NewFoundingLayout("cluster", 64, members, time.Now())
+	require.NoError(t, err)
+	sets := readSets{layout: layout, replicas: 3}
+	f := &Feed{watcher: &Watcher{}, logs: &Logs{Now: time.Now}, position: position{tolerable: ring.MaxReplicas}}
+	f.followRing(sets, 0)
+	return f, sets
+}
+
+func feedNode(i int) ring.NodeID { return ring.NodeID(fmt.Sprintf("%032x", i+1)) }
+
+// logsOf returns one response for each node, with an entry for each letter. The stamps count from 1.
+func logsOf(more bool, letters ...string) map[uint64]*nodePage {
+	responses := map[uint64]*nodePage{}
+	for i, names := range letters {
+		log := &nodePage{node: feedNode(i), logPage: logPage{More: more}}
+		for _, name := range names {
+			log.To++
+			log.Changes = append(log.Changes, record.Change{Stamp: log.To, Names: []string{string(name)}})
+		}
+		responses[hashOf(log.node)] = log
+	}
+	return responses
+}
+
+func stampsOf(token string) []uint64 {
+	cursors := parseToken(token).cursors
+	stamps := make([]uint64, len(cursors))
+	for _, c := range cursors {
+		for i := range stamps {
+			if c.node == hashOf(feedNode(i)) {
+				stamps[i] = c.stamp
+			}
+		}
+	}
+	return stamps
+}
+
+func TestPageStallsTheLogsThatAReadOmits(t *testing.T) {
+	for _, test := range []struct {
+		omitted  []ring.NodeID
+		stamps   []uint64
+		progress Progress
+	}{
+		{nil, []uint64{3, 3, 3}, CaughtUp},
+		{[]ring.NodeID{feedNode(0)}, []uint64{1, 3, 3}, CaughtUp},
+		{[]ring.NodeID{feedNode(0), feedNode(2)}, []uint64{1, 3, 1}, Blocked},
+	} {
+		f, sets := newTestFeed(t, 3)
+		page := f.newPage(sets, logsOf(false, "abc", "abc", "abc"))
+		keys := page.NextKeys(10)
+		require.Len(t, keys, 3)
+		page.Delivered(keys[0], nil)
+		assert.Equal(t, []uint64{1, 1, 1}, stampsOf(page.Token()))
+		page.Delivered(keys[1], test.omitted)
+		page.Delivered(keys[2], nil)
+
+		token, progress := page.Finish()
+		assert.Equal(t, test.stamps, stampsOf(token))
+		assert.Equal(t, test.progress, progress)
+	}
+}
+
+func TestPageCutsLongLogsAtOneStamp(t *testing.T) {
+	f, sets := newTestFeed(t, 3)
+	page := f.newPage(sets, logsOf(true, "abcd", "ab", "abc"))
+	for _, key := range page.NextKeys(10) {
+		page.Delivered(key, nil)
+	}
+	token, progress := page.Finish()
+	assert.Equal(t, []uint64{2, 2, 2}, stampsOf(token))
+	assert.Equal(t, Behind, progress)
+}
+
+func TestLossIsRememberedUntilTheClusterHasRecovered(t *testing.T) {
+	f, sets := newTestFeed(t, 3)
+	poll := func(recovering bool, logs ...string) uint64 {
+		responses := logsOf(false, logs...)
+		responses[hashOf(feedNode(0))].Generation = 1
+		responses[hashOf(feedNode(0))].Recovering = recovering
+		f.newPage(sets, responses).Finish()
+		return f.lostLogs()
+	}
+	assert.EqualValues(t, 1, poll(false, "", "", ""), "when the loss is found")
+	assert.EqualValues(t, 1, poll(true, "", "", ""), "during the recovery")
+	assert.EqualValues(t, 1, poll(false, "", ""), "while a node is absent")
+	assert.Zero(t, poll(false, "", "", ""))
+}
+
+func TestFeedRemembersThatTheRingWasSmall(t *testing.T) {
+	f, _ := newTestFeed(t, 1)
+	_, grown := newTestFeed(t, 3)
+	f.followRing(grown, 0)
+	assert.Zero(t, f.tolerable)
+}
+
+func TestTokenOfSixtyNodes(t *testing.T) {
+	f, _ := newTestFeed(t, 60)
+	for i := range f.cursors {
+		f.cursors[i].stamp = rand.Uint64N(endOfLog)
+		f.cursors[i].generation = 1 << 32
+	}
+	token := f.token()
+	assert.Less(t, len(token), 2048)
+	require.Equal(t, f.position, parseToken(token))
+
+	for i := range len(token) - 1 { // the last character has unused bits
+		damaged := []byte(token)
+		damaged[i] ^= 1
+		require.Zero(t, parseToken(string(damaged)), "damaged at %d", i)
+		require.Zero(t, parseToken(token[:i]), "truncated at %d", i)
+	}
+}
