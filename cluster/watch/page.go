@@ -49,7 +49,8 @@ type nodePage struct {
 func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 	p := &Page{feed: f, sets: sets, logs: map[ring.NodeID]*nodePage{}, byName: map[string]*ChangedKey{}}
 	f.cursors = slices.DeleteFunc(f.cursors, func(c cursor) bool {
-		isGone := c.hasLeft && responses[c.node] == nil
+		_, isLive := responses[c.node]
+		isGone := c.hasLeft && !isLive
 		if isGone {
 			f.vanished++
 			p.foundLoss = true

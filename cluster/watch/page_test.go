@@ -1,9 +1,11 @@
 package watch
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -130,4 +132,38 @@ func TestTokenOfSixtyNodes(t *testing.T) {
 		require.Zero(t, parseToken(string(damaged)), "damaged at %d", i)
 		require.Zero(t, parseToken(token[:i]), "truncated at %d", i)
 	}
+}
+
+func TestFeedWaitsForAFormerMemberThatStillRuns(t *testing.T) {
+	f, sets := newTestFeed(t, 3)
+	f.cursors = append(f.cursors, cursor{node: 1, wasMember: true, hasLeft: true})
+	responses := logsOf(false, "", "", "")
+	responses[1] = nil
+	_, progress := f.newPage(sets, responses).Finish()
+	assert.Equal(t, Blocked, progress)
+	assert.Zero(t, f.lostLogs())
+}
+
+// A node that has not learned of the setting yet must not reset a consumer.
+func TestTokenFromALaterLayout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		isNewest := false
+		h := newNodes(t).hub()
+		defer h.Close()
+		h.config.Logs = &Logs{
+			Settings: func(*ring.Layout) map[string]ring.ChangeLog { return nil },
+			IsNewest: func(context.Context, *ring.Layout) bool { return isNewest },
+		}
+		w := watchPrefix(t, h, "", "")
+		defer w.Close()
+		f := &Feed{watcher: w, hub: h, logs: h.config.Logs}
+		later := f.startPosition(f.currentSets())
+		later.revision++
+
+		_, err := w.OpenFeed(t.Context(), later.token())
+		assert.ErrorIs(t, err, ErrBehind)
+		isNewest = true
+		_, err = w.OpenFeed(t.Context(), later.token())
+		assert.NoError(t, err, "after a rollback of all nodes")
+	})
 }
