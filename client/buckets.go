@@ -29,6 +29,8 @@ type BucketConfig struct {
 	Group       string        `json:"group,omitzero"`
 	Index       []string      `json:"index,omitzero"` // indexes to add; see DropIndex
 	Backup      *bool         `json:"backup,omitzero"`
+	// KeepChanges is how long the tokens of Client.Changes last; 0 turns that off. It is a preview.
+	KeepChanges *time.Duration `json:"-"`
 }
 
 // ConfigureBucket changes the settings of a bucket, and returns all of them. It needs the manage grant.
@@ -40,10 +42,15 @@ func (c *Client) ConfigureBucket(ctx context.Context, bucket string, config Buck
 	if err := cmp.Or(c.options.rejectAll("ConfigureBucket"), checkTTL("BucketConfig.TTL", config.TTL)); err != nil {
 		return nil, err
 	}
+	keepChanges := ""
+	if config.KeepChanges != nil {
+		keepChanges = config.KeepChanges.String()
+	}
 	body, err := json.Marshal(struct {
 		BucketConfig
-		TTL string `json:"ttl,omitzero"`
-	}{config, encodeTTL(config.TTL)})
+		TTL         string `json:"ttl,omitzero"`
+		KeepChanges string `json:"keep_changes,omitzero"`
+	}{config, encodeTTL(config.TTL), keepChanges})
 	if err != nil {
 		return nil, invalidArgument(fmt.Sprintf("encode the settings: %v", err))
 	}

@@ -62,8 +62,7 @@ func (o *Options) checkListing(call string) error {
 	return o.rejectSingleKeyOptions(call, "leave it out")
 }
 
-func (o *Options) checkWatch() error {
-	const call = "Watch"
+func (o *Options) checkWatch(call string) error {
 	if o.Sloppy != nil {
 		return unsupportedOptionError(call, "Sloppy", "leave it out; a watch never reads from fallback replicas")
 	}

@@ -1,13 +1,13 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/maphash"
 	"iter"
+	"maps"
 	"math"
 	"net/http"
 	"net/url"
@@ -42,55 +42,19 @@ func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*ap
 // there are none. It does so only once, on the goroutine of the loop.
 func (c *Client) WatchWithReady(ctx context.Context, bucket, prefix string, ready func()) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
-		if err := c.options.checkWatch(); err != nil {
+		if err := c.options.checkWatch("Watch"); err != nil {
 			yield(nil, err)
 			return
 		}
-		w := watcher{
-			Client: c,
+		filter := &stateFilter{
 			bucket: bucket,
-			prefix: prefix,
 			yield:  yield,
 			ready:  sync.OnceFunc(ready),
 			known:  map[api.Key]uint64{},
 			seed:   maphash.MakeSeed(),
 		}
-		broken := 0 // streams in a row that broke before their first line
-		backoff := retryBackoff
-		for {
-			w.received = false
-			err := w.consumeStream(ctx)
-			if ctx.Err() != nil || errors.Is(err, errLoopEnded) {
-				return
-			}
-			var e *Error
-			switch {
-			case errors.Is(err, errListingRejected) && !w.listingRejected:
-				w.listingRejected = true // the next stream lists the new bucket, so this is no failure yet
-			case errors.Is(err, errUndecodable), errors.Is(err, errListingRejected):
-				w.resumeToken = "" // reading all keys recovers what was missed
-				if !yield(nil, err) {
-					return
-				}
-			case w.received: // the node has stopped, or is partitioned
-				backoff.Reset()
-				broken = 0
-			case errors.As(err, &e) && e.Code == CodeNoAnswer && broken+1 < len(c.nodes):
-				broken++ // the other nodes may not have been asked yet
-			case err != nil:
-				broken = 0
-				if !yield(nil, err) || !IsTemporary(err) {
-					return
-				}
-			}
-			delay := backoff.Next()
-			if errors.As(err, &e) && e.Code == api.CodeOverloaded {
-				delay = overloadDelay(e.RetryAfter, maxTimeLimit)
-			}
-			if !sleep(ctx, delay) {
-				return
-			}
-		}
+		w := watcher{Client: c, bucket: bucket, prefix: prefix, consumer: filter}
+		w.run(ctx, func(err error) bool { return yield(nil, err) })
 	}
 }
 
@@ -103,20 +67,66 @@ var (
 	errListingRejected = errors.New("reload all keys")
 )
 
-// watcher is one run of Watch.
+// watchConsumer receives what a watcher reads. Its methods return false to end the watch.
+type watchConsumer interface {
+	// reset precedes a listing of all keys, which the next call of position completes.
+	reset(reason api.ResetReason) bool
+	change(object *api.Object) bool
+	// position follows all changes that precede the token.
+	position(token string, more bool) bool
+}
+
+// watcher is one run of Watch or Changes.
 type watcher struct {
 	*Client
-	bucket string
-	prefix string
-	yield  func(*api.Object, error) bool
-	ready  func() // is called whenever all keys have been yielded
+	bucket   string
+	prefix   string
+	consumer watchConsumer
 
-	known       map[api.Key]uint64 // for each existing key, a hash of the state that was yielded last
-	seed        maphash.Seed
 	resumeToken string // the resume position; "" means that all keys must be read
 	received    bool   // the current stream has delivered a line
 
 	listingRejected bool // a listing was rejected, and none has been completed since
+}
+
+// run opens one stream after another. report returns false to end the watch.
+func (w *watcher) run(ctx context.Context, report func(error) bool) {
+	broken := 0 // streams in a row that broke before their first line
+	backoff := retryBackoff
+	for {
+		w.received = false
+		err := w.consumeStream(ctx)
+		if ctx.Err() != nil || errors.Is(err, errLoopEnded) {
+			return
+		}
+		var e *Error
+		switch {
+		case errors.Is(err, errListingRejected) && !w.listingRejected:
+			w.listingRejected = true // the next stream lists the new bucket, so this is no failure yet
+		case errors.Is(err, errUndecodable), errors.Is(err, errListingRejected):
+			w.resumeToken = "" // reading all keys recovers what was missed
+			if !report(err) {
+				return
+			}
+		case w.received: // the node has stopped, or is partitioned
+			backoff.Reset()
+			broken = 0
+		case errors.As(err, &e) && e.Code == CodeNoAnswer && broken+1 < len(w.nodes):
+			broken++ // the other nodes may not have been asked yet
+		case err != nil:
+			broken = 0
+			if !report(err) || !IsTemporary(err) {
+				return
+			}
+		}
+		delay := backoff.Next()
+		if errors.As(err, &e) && e.Code == api.CodeOverloaded {
+			delay = overloadDelay(e.RetryAfter, maxTimeLimit)
+		}
+		if !sleep(ctx, delay) {
+			return
+		}
+	}
 }
 
 // consumeStream opens one stream, and yields its changes until it ends.
@@ -142,25 +152,7 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 			if err := json.Unmarshal(line, &event); err != nil {
 				return fmt.Errorf("%w: %w", errUndecodable, err)
 			}
-			if event.Reset {
-				w.resumeToken = ""
-				if err := w.resyncAllKeys(ctx); err != nil {
-					w.received = false
-					return err
-				}
-				w.listingRejected = false
-				w.ready()
-			}
-			w.resumeToken = cmp.Or(event.ResumeToken, w.resumeToken)
-			if event.Key == "" {
-				return nil
-			}
-			return w.yieldIfChanged(&api.Object{
-				Bucket:  w.bucket,
-				Key:     event.Key,
-				Context: event.Context,
-				Values:  event.Values,
-			})
+			return w.deliver(ctx, event)
 		},
 	})
 	if err == nil {
@@ -169,11 +161,34 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 	return err
 }
 
-// resyncAllKeys yields all keys that have changed since they were yielded last.
-func (w *watcher) resyncAllKeys(ctx context.Context) error {
+// deliver passes one line of a stream to the consumer.
+func (w *watcher) deliver(ctx context.Context, event api.WatchEvent) error {
+	if event.Reset {
+		w.resumeToken = ""
+		if !w.consumer.reset(event.Reason) {
+			return errLoopEnded
+		}
+		if err := w.listAllKeys(ctx); err != nil {
+			w.received = false
+			return err
+		}
+		w.listingRejected = false
+	}
+	if event.Key != "" && !w.consumer.change(&api.Object{Bucket: w.bucket, Key: event.Key, Context: event.Context, Values: event.Values}) {
+		return errLoopEnded
+	}
+	if event.Reset || event.ResumeToken != "" {
+		w.resumeToken = event.ResumeToken
+		if !w.consumer.position(event.ResumeToken, event.More) {
+			return errLoopEnded
+		}
+	}
+	return nil
+}
+
+func (w *watcher) listAllKeys(ctx context.Context) error {
 	query := url.Values{"values": {"true"}}
 	setUnlessEmpty(query, "prefix", w.prefix)
-	exists := make(map[api.Key]bool, len(w.known))
 	for object, err := range paginate[api.Object](ctx, w.Client, w.bucket, query, math.MaxInt, objectPageSize) {
 		if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeInvalidArgument {
 			return fmt.Errorf("%w: %w", errListingRejected, err)
@@ -182,37 +197,54 @@ func (w *watcher) resyncAllKeys(ctx context.Context) error {
 			return err
 		}
 		object.Bucket = w.bucket
-		exists[object.Key] = true
-		if err := w.yieldIfChanged(&object); err != nil {
-			return err
-		}
-	}
-	for key := range w.known {
-		if !exists[key] {
-			if err := w.yieldIfChanged(&api.Object{Bucket: w.bucket, Key: key, Context: NoContext}); err != nil {
-				return err
-			}
+		if !w.consumer.change(&object) {
+			return errLoopEnded
 		}
 	}
 	return nil
 }
 
-// yieldIfChanged yields a key, unless the same state was yielded last.
-func (w *watcher) yieldIfChanged(object *api.Object) error {
+// stateFilter is the consumer of Watch. It hides resets by comparing each key with its previous state.
+type stateFilter struct {
+	bucket string
+	yield  func(*api.Object, error) bool
+	ready  func() // is called whenever all keys have been yielded
+
+	known    map[api.Key]uint64 // for each existing key, a hash of the state that was yielded last
+	unlisted map[api.Key]uint64 // the known keys that the listing has not had yet; nil between listings
+	seed     maphash.Seed
+}
+
+func (f *stateFilter) reset(api.ResetReason) bool {
+	f.unlisted = maps.Clone(f.known)
+	return true
+}
+
+func (f *stateFilter) position(string, bool) bool {
+	for key := range f.unlisted {
+		if !f.change(&api.Object{Bucket: f.bucket, Key: key, Context: NoContext}) {
+			return false
+		}
+	}
+	f.unlisted = nil
+	f.ready()
+	return true
+}
+
+// change yields a key, unless the same state was yielded last.
+func (f *stateFilter) change(object *api.Object) bool {
+	delete(f.unlisted, object.Key)
 	state := uint64(0)
 	if n := len(object.Values); n > 0 {
-		state = maphash.String(w.seed, object.Context) + uint64(n) // some may have expired
+		state = maphash.String(f.seed, object.Context) + uint64(n) // some may have expired
 	}
-	if w.known[object.Key] == state {
-		return nil
+	if f.known[object.Key] == state {
+		return true
 	}
 	if state == 0 {
-		delete(w.known, object.Key)
+		delete(f.known, object.Key)
 	} else {
-		w.known[object.Key] = state
+		f.known[object.Key] = state
 	}
-	if !w.yield(object, nil) {
-		return errLoopEnded
-	}
-	return nil
+	return f.yield(object, nil)
 }

@@ -26,6 +26,7 @@ from ._lock import AsyncLock
 from ._model import (
     EXISTS,
     NO_CONTEXT,
+    ChangePage,
     Duration,
     Entry,
     Key,
@@ -46,6 +47,7 @@ __all__ = [
     "NO_CONTEXT",
     "AsyncClient",
     "AsyncLock",
+    "ChangePage",
     "Check",
     "Client",
     "Delete",

@@ -155,6 +155,7 @@ class Client:
     group_page = _call(AsyncClient.group_page)
     find_page = _call(AsyncClient.find_page)
     watch = _iterate(AsyncClient.watch)
+    changes = _iterate(AsyncClient.changes)
     configure_bucket = _call(AsyncClient.configure_bucket)
     drop_index = _call(AsyncClient.drop_index)
     drop_bucket = _call(AsyncClient.drop_bucket)

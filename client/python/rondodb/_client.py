@@ -39,6 +39,7 @@ from ._model import (
     EXISTS,
     NO_CONTEXT,
     UNSET,
+    ChangePage,
     Duration,
     Entry,
     Key,
@@ -72,6 +73,7 @@ from ._wire import (
     condition,
     decode_entry,
     decode_write,
+    encode_duration,
     encode_json,
     encode_ttl,
     is_revision,
@@ -644,6 +646,31 @@ class AsyncClient:
         query = {"prefix": key_text(prefix) or None, "r": r}
         return Watcher(self._cluster, self._session, bucket, query).run(on_error, on_ready)
 
+    def changes(
+        self,
+        bucket: str,
+        prefix: Key = "",
+        *,
+        since: str = "",
+        on_reset: Callable[[str], object],
+        r: Level | None = None,
+        on_error: Callable[[RondoError], object] = log_watch_error,
+    ) -> AsyncGenerator[ChangePage, None]:
+        """Keep a copy of the keys that begin with prefix up to date (preview). It ends like watch.
+
+        For every page, even an empty one, apply its changes and save its token, together.
+
+        Args:
+            since: The saved token. If the bucket has keep_changes, it resumes through any node.
+            on_reset: Gets the reason why the call cannot resume, and must discard the copy. A page
+                with the token "" precedes it, and all keys follow.
+            r: "quorum" by default, because a listing at the bucket's level could be stale.
+        """
+        if not callable(on_reset):
+            raise InvalidArgumentError("on_reset must be a function that discards your copy")
+        query = {"prefix": key_text(prefix) or None, "r": r or "quorum"}
+        return Watcher(self._cluster, self._session, bucket, query).pages(since, on_error, on_reset)
+
     @asynccontextmanager
     async def lock(
         self,
@@ -700,12 +727,13 @@ class AsyncClient:
         dw: Level | None = None,
         sloppy: bool | None = None,
         backup: bool | None = None,
+        keep_changes: Duration | None = None,
     ) -> dict[str, Any]:
         """Change the given settings of a bucket, and return all of them. It needs the manage grant.
 
         Repeating it changes nothing, so an application can call it whenever it starts. n, group,
         consistency and resolve="merge" must be set before the first write to the bucket.
-        index only adds indexes; see drop_index.
+        index only adds indexes; see drop_index. keep_changes is a preview, and 0 turns it off.
         """
         settings = {
             "consistency": consistency,
@@ -720,6 +748,8 @@ class AsyncClient:
             "sloppy": sloppy,
             "backup": backup,
         }
+        if keep_changes is not None:
+            settings["keep_changes"] = encode_duration(seconds("keep_changes", keep_changes))
         changes = {name: value for name, value in settings.items() if value is not None}
         if not changes:
             raise InvalidArgumentError(

@@ -4,16 +4,21 @@ import logging
 import sys
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import Any
 
 from ._errors import InvalidArgumentError, RondoError
 from ._failover import NETWORK_ERRORS, Cluster, Reply, network_error
-from ._model import NO_CONTEXT, Entry, Page
+from ._model import NO_CONTEXT, ChangePage, Entry, Page
 from ._session import Session
 from ._wire import Document, Request, bucket_path, decode_entry, decode_key
 
 _KEYS_PER_PAGE = 1000
 _ENTRIES_PER_PAGE = 200
+
+# These exceed a node's pages, so that a slow consumer reaches a token before it stalls the stream.
+_MAX_PAGE_CHANGES = 5000
+_MAX_PAGE_BYTES = 16 << 20
 
 
 async def read_page(
@@ -71,8 +76,22 @@ def log_watch_error(error: RondoError) -> None:
     logging.getLogger("rondodb").warning("watch failed; retrying: %s", error)
 
 
-class _AllKeysYielded:
-    """Follows the keys that a watch has listed."""
+@dataclass
+class _Reset:
+    """Precedes a listing of all keys, which the next _Position completes."""
+
+    reason: str
+
+
+@dataclass
+class _Position:
+    """Follows all changes that precede the token."""
+
+    token: str
+    more: bool
+
+
+_Item = Entry | _Reset | _Position
 
 
 class Watcher:
@@ -93,8 +112,56 @@ class Watcher:
     async def run(
         self, on_error: Callable[[RondoError], object], on_ready: Callable[[], object] | None
     ) -> AsyncGenerator[Entry, None]:
-        """Yield the changes. The callbacks run here, where no retry loop catches their errors."""
-        runtime = self._cluster.runtime
+        """Yield the keys whose state differs from the one that was yielded last."""
+        unlisted: set[str] = set()
+        async with aclosing(self._items(on_error)) as items:
+            async for item in items:
+                if isinstance(item, _Reset):
+                    unlisted = set(self._known)
+                elif isinstance(item, Entry):
+                    unlisted.discard(item.key)
+                    if self._is_new(item):
+                        yield item
+                else:
+                    while unlisted and not self._is_stopped:
+                        key = unlisted.pop()
+                        del self._known[key]
+                        yield Entry(self._bucket, key, NO_CONTEXT)
+                    if on_ready and not self._is_stopped:
+                        await self._cluster.runtime.resolve(on_ready())
+                        on_ready = None
+
+    async def pages(
+        self,
+        token: str,
+        on_error: Callable[[RondoError], object],
+        on_reset: Callable[[str], object],
+    ) -> AsyncGenerator[ChangePage, None]:
+        """Yield all changes after a token."""
+        self._resume_token = token
+        changes: list[Entry] = []
+        size = 0
+        async with aclosing(self._items(on_error)) as items:
+            async for item in items:
+                is_full = len(changes) >= _MAX_PAGE_CHANGES or size >= _MAX_PAGE_BYTES
+                if isinstance(item, _Reset):
+                    token = ""  # after a crash, the old one must not resume a discarded copy
+                    yield ChangePage([], token, more=True)
+                    await self._cluster.runtime.resolve(on_reset(item.reason))
+                elif isinstance(item, _Position):
+                    token = item.token
+                    yield ChangePage(changes, token, item.more)
+                elif is_full:
+                    yield ChangePage(changes, token, more=True)
+                if is_full or not isinstance(item, Entry):
+                    changes = []
+                    size = 0
+                if isinstance(item, Entry):
+                    changes.append(item)
+                    size += sum(len(version.data) for version in item.versions)
+
+    async def _items(self, on_error: Callable[[RondoError], object]) -> AsyncGenerator[_Item, None]:
+        """Follow until the stop. on_error runs here, where no retry loop catches its errors."""
         watches = self._cluster.pool().watches
         watches[self._stop] = self._session
         try:
@@ -102,13 +169,10 @@ class Watcher:
                 async for item in items:
                     if self._is_stopped:
                         return
-                    if isinstance(item, Entry):
+                    if isinstance(item, RondoError):
+                        await self._cluster.runtime.resolve(on_error(item))
+                    else:
                         yield item
-                    elif isinstance(item, RondoError):
-                        await runtime.resolve(on_error(item))
-                    elif on_ready:
-                        await runtime.resolve(on_ready())
-                        on_ready = None
         finally:
             del watches[self._stop]
 
@@ -118,7 +182,7 @@ class Watcher:
         if self._reply:
             self._reply.connection.interrupt()
 
-    async def _follow(self) -> AsyncGenerator[Entry | RondoError | _AllKeysYielded, None]:
+    async def _follow(self) -> AsyncGenerator[_Item | RondoError, None]:
         """Open one stream after another, and yield their changes and temporary errors."""
         path = bucket_path(self._bucket, "watch")
         failures = 0  # streams that have ended since the last event
@@ -132,14 +196,11 @@ class Watcher:
                 self._reply = reply
                 try:
                     async for event in self._events(request, reply):
-                        async for change in self._changes(event):
-                            if self._is_new(change):
-                                yield change
-                        self._resume_token = event.get("resume_token", self._resume_token)
+                        async for item in self._expand(event):
+                            yield item
                         failures = 0
                         if event.get("reset"):
                             listing_rejected = False
-                            yield _AllKeysYielded()
                 finally:
                     reply.connection.close()
             except RondoError as error:
@@ -168,24 +229,24 @@ class Watcher:
             raise network_error(reply.node, request, error) from error
         self._cluster.rotation.demote(reply.node)  # a node ends only streams that it cannot serve
 
-    async def _changes(self, event: Document) -> AsyncGenerator[Entry, None]:
-        """Yield the keys that may have changed according to an event."""
+    async def _expand(self, event: Document) -> AsyncGenerator[_Item, None]:
+        """Yield what an event stands for."""
         if event.get("reset"):
             self._resume_token = ""
-            missing = set(self._known)
+            yield _Reset(event.get("reason", ""))
             query = self._query | {"values": True}
             try:
                 async for found in paginate(self._cluster, self._bucket, query):
-                    missing.discard(found.key)
                     yield found
             except InvalidArgumentError as error:
                 # The watch of the same keys was valid, so the bucket was dropped between two pages.
                 error.temporary = True
                 raise
-            for key in missing:
-                yield Entry(self._bucket, key, NO_CONTEXT)
         if "key" in event:
             yield decode_entry(self._bucket, decode_key(event["key"]), event)
+        if event.get("reset") or "resume_token" in event:
+            self._resume_token = event.get("resume_token", "")
+            yield _Position(self._resume_token, event.get("more", False))
 
     def _is_new(self, change: Entry) -> bool:
         """Record the state of a key, and report whether it differs from the last one."""

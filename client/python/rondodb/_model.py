@@ -163,6 +163,15 @@ class Page:
 
 
 @dataclass
+class ChangePage:
+    """Changes to apply in order, and the token to save with them. `more` is false if caught up."""
+
+    changes: list[Entry]
+    token: str
+    more: bool
+
+
+@dataclass
 class TxnResult:
     """A committed transaction, with one result per operation. Only writes give it a revision."""
 

@@ -25,6 +25,7 @@ export interface BucketSettings {
   group?: string;
   index?: string[];
   backup?: false;
+  keep_changes?: string;
 }
 
 /** A line of the response to a delete by prefix. */
@@ -36,8 +37,9 @@ interface Progress {
 
 export async function configureBucket(transport: Transport, call: Call, bucket: string, config: BucketConfig): Promise<BucketSettings> {
   checkOptions(config, SUPPORTED.bucket);
-  const { ttlMs, ...settings } = config;
+  const { ttlMs, keepChangesMs, ...settings } = config;
   const fields = Object.entries({ ...settings, ttl: ttlMs === undefined ? undefined : encodeTtl(ttlMs) });
+  if (keepChangesMs !== undefined) fields.push(["keep_changes", `${keepChangesMs}ms`]);
   const changes = fields.filter(([, value]) => value !== undefined);
   if (changes.length === 0) throw invalidArgument("no setting is given, and undefined leaves one as it is: for no expiry, use ttlMs: Infinity");
   // JSON.stringify would turn NaN into null, which resets a setting.

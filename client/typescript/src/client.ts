@@ -13,6 +13,7 @@ import type {
   BatchOptions,
   BucketConfig,
   CallOptions,
+  ChangesOptions,
   CommitOptions,
   Config,
   CountOptions,
@@ -35,7 +36,7 @@ import { Session } from "./session.js";
 import { type Reply, Transport } from "./transport.js";
 import { commit, Txn, type TxnResult } from "./txn.js";
 import { type EncodedValue, encodeValue, JSON_TYPE } from "./values.js";
-import { Watcher } from "./watch.js";
+import { type ChangePage, Watcher } from "./watch.js";
 
 /** A request for one key. */
 interface KeyRequest {
@@ -287,6 +288,17 @@ export class Client {
     const [prefix, options] = prefixAndOptions(rest);
     checkOptions(options, SUPPORTED.watch);
     yield* new Watcher<T>(this.#transport, bucket, prefix, options).run();
+  }
+
+  /**
+   * Preview: keeps a copy of the keys that begin with a prefix up to date. For every page, even an empty one,
+   * apply its changes and save its token, together. It ends like `watch`. The default for r is "quorum",
+   * because a listing at the bucket's level could be stale.
+   */
+  changes<T = unknown>(bucket: string, prefix: Key, options: ChangesOptions): AsyncGenerator<ChangePage<T>, void> {
+    if (typeof options?.onReset !== "function") throw invalidArgument('onReset must be a function that discards your copy, as in changes(bucket, "", { since, onReset })');
+    checkOptions(options, SUPPORTED.changes);
+    return new Watcher<T>(this.#transport, bucket, prefix, { ...options, r: options.r ?? "quorum" }).pages(options.since ?? "", options.onReset);
   }
 
   /**

@@ -24,6 +24,7 @@ export type {
   BatchOptions,
   BucketConfig,
   CallOptions,
+  ChangesOptions,
   CommitOptions,
   Config,
   CountOptions,
@@ -45,3 +46,4 @@ export type {
 } from "./options.js";
 export type { Txn, TxnReceipt, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";
+export type { ChangePage } from "./watch.js";

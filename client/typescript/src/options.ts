@@ -131,6 +131,13 @@ export interface WatchOptions extends CallOptions {
   onReady?: () => unknown;
 }
 
+export interface ChangesOptions extends Omit<WatchOptions, "onReady"> {
+  /** The saved token. If the bucket has keepChangesMs, it resumes through any node. */
+  since?: string;
+  /** Must discard the copy, because the call cannot resume. A page with the token "" precedes it, and all keys follow. */
+  onReset: (reason: string) => unknown;
+}
+
 export interface LockOptions {
   /** Tells others who holds the lock. */
   value?: unknown;
@@ -156,6 +163,8 @@ export interface BucketConfig {
   dw?: Level;
   sloppy?: boolean;
   backup?: boolean;
+  /** Preview: how long the tokens of `changes` last. 0 turns that off. */
+  keepChangesMs?: number;
 }
 
 const READ = ["signal", "r", "sloppy"];
@@ -166,7 +175,7 @@ const CONDITIONS = ["context", "ifAbsent", "ifMatch"];
 /** The options of each call, because no compiler checks them in JavaScript. */
 export const SUPPORTED = {
   config: ["timeoutMs", "maxInFlight", "user", "password", "ca", "plainHttp", "fetch"],
-  bucket: ["consistency", "resolve", "ttlMs", "group", "index", "n", "r", "w", "dw", "sloppy", "backup"],
+  bucket: ["consistency", "resolve", "ttlMs", "group", "index", "n", "r", "w", "dw", "sloppy", "backup", "keepChangesMs"],
   call: ["signal"],
   get: [...READ, "fullReceipt", "context"],
   getAll: [...READ, "fullReceipt"],
@@ -184,6 +193,7 @@ export const SUPPORTED = {
   batch: [...READ, "w", "dw", "fullReceipt"],
   commit: ["signal", "returnValue"],
   watch: ["signal", "r", "onError", "onReady"],
+  changes: ["signal", "r", "onError", "since", "onReset"],
   lock: ["signal", "ttlMs", "value"],
 };
 

@@ -11,16 +11,31 @@ import type { Transport } from "./transport.js";
 /** A healthy node sends a heartbeat every ten seconds. */
 const IDLE_TIMEOUT_MS = 22_000;
 
-/** Follows the keys that a watch has listed. */
-const ALL_KEYS_YIELDED = Symbol();
+/** These exceed a node's pages, so that a slow consumer reaches a token before it stalls the stream. */
+const MAX_PAGE_CHANGES = 5000;
+const MAX_PAGE_BYTES = 16 << 20;
+
+export interface ChangePage<T = unknown> {
+  /** To be applied in order. A deleted or expired key has no versions. */
+  changes: Entry<T>[];
+  /** Resumes after these changes. It is "" while the copy is incomplete. */
+  token: string;
+  /** The copy has not caught up yet. */
+  more: boolean;
+}
+
+/** A reset precedes a listing of all keys, which the next token completes. */
+type Item<T> = Entry<T> | { resetReason: string } | { token: string; more: boolean };
 
 interface WireEvent extends WireEntry {
   key?: WireKey;
   reset?: boolean;
+  reason?: string;
   resume_token?: string;
+  more?: boolean;
 }
 
-/** One run of Client.watch. */
+/** One run of Client.watch or Client.changes. */
 export class Watcher<T> {
   /** The state that was yielded last for each existing key, by its escaped form. */
   readonly #known = new Map<string, { key: Key; state: string }>();
@@ -38,27 +53,63 @@ export class Watcher<T> {
     private readonly options: WatchOptions,
   ) {}
 
+  /** Yields the keys whose state differs from the one that was yielded last. */
   async *run(): AsyncGenerator<Entry<T>, void> {
     let { onReady } = this.options;
+    let unlisted = new Map(this.#known);
     for await (const item of this.#follow()) {
-      if (item !== ALL_KEYS_YIELDED) {
-        yield item;
-        continue;
+      if (item instanceof Entry) {
+        unlisted.delete(escapeKey(item.key));
+        if (this.#recordChange(item)) yield item;
+      } else if ("resetReason" in item) {
+        unlisted = new Map(this.#known);
+      } else {
+        for (const [id, { key }] of unlisted) {
+          this.#known.delete(id);
+          yield new Entry<T>(this.bucket, key, { context: NO_CONTEXT }, new Source(""));
+          if (this.options.signal?.aborted) return;
+        }
+        unlisted.clear();
+        await onReady?.(); // here, no retry loop catches its errors
+        onReady = undefined;
       }
-      await onReady?.(); // here, no retry loop catches its errors
-      onReady = undefined;
+    }
+  }
+
+  /** Yields all changes after a token. */
+  async *pages(token: string, onReset: (reason: string) => unknown): AsyncGenerator<ChangePage<T>, void> {
+    this.#resumeToken = token;
+    const changes: Entry<T>[] = [];
+    let size = 0;
+    const takePage = (more: boolean) => {
+      size = 0;
+      return { changes: changes.splice(0), token, more };
+    };
+    for await (const item of this.#follow()) {
+      if (item instanceof Entry) {
+        if (changes.length >= MAX_PAGE_CHANGES || size >= MAX_PAGE_BYTES) yield takePage(true);
+        changes.push(item);
+        for (const version of item.versions) size += version.data.length;
+      } else if ("resetReason" in item) {
+        token = ""; // after a crash, the old one must not resume a discarded copy
+        yield { ...takePage(true), changes: [] };
+        await onReset(item.resetReason);
+      } else {
+        token = item.token;
+        yield takePage(item.more);
+      }
     }
   }
 
   /** Opens one stream after another. */
-  async *#follow(): AsyncGenerator<Entry<T> | typeof ALL_KEYS_YIELDED, void> {
+  async *#follow(): AsyncGenerator<Item<T>, void> {
     const { signal, onError } = this.options;
     for (let failures = 0; ; failures++) {
       let error: RondoError | undefined;
       try {
         for await (const item of this.#stream()) {
           if (signal?.aborted) return;
-          if (item === ALL_KEYS_YIELDED || this.#recordChange(item)) yield item;
+          yield item;
         }
       } catch (thrown) {
         error = asResult(thrown);
@@ -81,7 +132,7 @@ export class Watcher<T> {
   }
 
   /** Opens one stream, and yields its keys until it ends. */
-  async *#stream(): AsyncGenerator<Entry<T> | typeof ALL_KEYS_YIELDED> {
+  async *#stream(): AsyncGenerator<Item<T>> {
     this.#phase = "connecting";
     const { signal } = this.options;
     const query = `since=${escapeKey(this.#resumeToken)}${prefixQuery(this.prefix)}${queryOf(this.options)}`;
@@ -98,25 +149,15 @@ export class Watcher<T> {
       if (event.reset) {
         this.#phase = "listing";
         this.#resumeToken = "";
-        yield* this.#allKeys();
+        yield { resetReason: event.reason ?? "" };
+        yield* listEntries<T>(this.transport, { ...this.options, bucket: this.bucket, query: prefixQuery(this.prefix) });
         this.#listingRejected = false;
-        yield ALL_KEYS_YIELDED;
       }
       this.#phase = "following";
       this.#resumeToken = event.resume_token ?? this.#resumeToken;
       if (event.key) yield new Entry<T>(this.bucket, decodeKey(event.key), event, source);
+      if (event.reset || event.resume_token) yield { token: this.#resumeToken, more: event.more ?? false };
     }
-  }
-
-  /** Yields the keys that exist, and then those that have disappeared. */
-  async *#allKeys(): AsyncGenerator<Entry<T>> {
-    const missing = new Map(this.#known);
-    const listing = { ...this.options, bucket: this.bucket, query: prefixQuery(this.prefix) };
-    for await (const entry of listEntries<T>(this.transport, listing)) {
-      missing.delete(escapeKey(entry.key));
-      yield entry;
-    }
-    for (const { key } of missing.values()) yield new Entry<T>(this.bucket, key, { context: NO_CONTEXT }, new Source(""));
   }
 
   /** Returns false if the same state was yielded last. */

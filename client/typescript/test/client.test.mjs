@@ -681,3 +681,47 @@ virtual("requests name the version, and are never cached", async () => {
   assert.equal(requests[0].headers["User-Agent"], `rondo-typescript/${version}`);
   assert.equal(requests[0].cache, "no-store");
 });
+
+const eventLines = (...events) => () => new Response(events.map((event) => `${JSON.stringify(event)}\n`).join(""));
+const lostChanges = { reset: true, reason: "changes_lost", resume_token: "R" };
+
+// Returns the resets, and the size and token of each page, until there is no more.
+async function followChanges(db) {
+  const seen = [];
+  for await (const page of db.changes("b", "", { since: "S", onReset: (reason) => seen.push(reason) })) {
+    seen.push(`${page.changes.length}/${page.token}`);
+    if (!page.more) return seen;
+    await sleep(60_000); // a slow consumer is not a silent node
+  }
+}
+
+virtual("changes resumes from the last token", async () => {
+  const { db, requests } = scripted([eventLines(entry("a"), { resume_token: "M", more: true }, entry("a")), eventLines({ resume_token: "T" })]);
+  assert.deepEqual(await followChanges(db), ["1/M", "1/T"]);
+  assert.deepEqual(requests.map(({ url }) => url.searchParams.get("since")), ["S", "M"]);
+});
+
+virtual("a full page of changes has the previous token", async () => {
+  const { db } = scripted([eventLines(entry("a", "x".repeat(16 << 20)), ...Array(5001).fill(entry("a")), { resume_token: "T" })]);
+  assert.deepEqual(await followChanges(db), ["1/S", "5000/S", "1/T"]);
+});
+
+virtual("changes starts over after a failed listing", async () => {
+  const { db, requests } = scripted([
+    eventLines(entry("a"), lostChanges),
+    json({ keys: Array(5001).fill(entry("a", 1)), cursor: "c" }),
+    json({ code: "invalid_argument" }, 400),
+    eventLines(lostChanges),
+    json({ keys: [entry("a", 1)] }),
+  ]);
+  assert.deepEqual(await followChanges(db), ["0/", "changes_lost", "5000/", "0/", "changes_lost", "1/R"]);
+  for (const { url } of requests) assert.equal(url.searchParams.get("r"), "quorum");
+});
+
+virtual("changes needs onReset, and ends with its error", async () => {
+  const { db } = scripted([eventLines(lostChanges)]);
+  assert.throws(() => db.changes("b"), /onReset/);
+  const pages = db.changes("b", "", { onReset: () => Promise.reject(new Error("disk full")) });
+  await pages.next();
+  await assert.rejects(pages.next(), /disk full/);
+});
