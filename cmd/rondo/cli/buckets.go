@@ -75,8 +75,10 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 	anyIndexed := false
 	anyLinearizable := false
 	anyExcluded := false
+	anyKeepsChanges := false
 	for _, bucket := range buckets {
 		anyExcluded = anyExcluded || !bucket.IsBackedUp()
+		anyKeepsChanges = anyKeepsChanges || bucket.KeepChanges != ""
 		anyIndexed = anyIndexed || len(bucket.Index) > 0
 		anyLinearizable = anyLinearizable || bucket.Consistency != ""
 	}
@@ -91,6 +93,9 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 	}
 	if anyExcluded {
 		header = append(header, "BACKUP")
+	}
+	if anyKeepsChanges {
+		header = append(header, "KEEP CHANGES")
 	}
 	if anyIndexed {
 		header = append(header, "INDEX")
@@ -115,6 +120,9 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 		}
 		if anyExcluded {
 			row = append(row, bucket.IsBackedUp())
+		}
+		if anyKeepsChanges {
+			row = append(row, bucket.KeepChanges)
 		}
 		if anyIndexed {
 			row = append(row, strings.Join(bucket.Index, " "))
@@ -165,6 +173,7 @@ See docs/api/buckets.md.`
 const bucketSetExamples = `  rondo buckets set sessions --resolve lww --w one --dw 0
   rondo buckets set sessions --ttl 24h
   rondo buckets set thumbnails --backup=false
+  rondo buckets set products --keep-changes 48h
   rondo buckets set carts --sloppy
   rondo buckets set carts --consistency local
   rondo buckets set messages --group /
@@ -199,6 +208,7 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		"backup":      flags.Bool("backup", true, "include the keys in backups; with --backup=false, backups have only the settings"),
 		"index":       flags.StringArray("index", nil, "JSON `FIELDS` of a secondary index to add, such as email, address.city or customer,created; repeat the flag to add several"),
 	}
+	keepChanges := flags.String("keep-changes", "0", "`DURATION` for which a watch can resume through any node, such as 48h; 0 turns that off (preview)")
 	dropIndexes := flags.StringArray("drop-index", nil, "`FIELDS` of a secondary index to drop; repeat the flag to drop several")
 	dropAll := flags.Bool("no-indexes", false, "drop all secondary indexes")
 	cmd.MarkFlagsMutuallyExclusive("index", "no-indexes")
@@ -210,6 +220,9 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if flags.Changed("keep-changes") {
+			changes["keep_changes"] = *keepChanges
+		}
 		if *dropAll || len(*dropIndexes) > 0 {
 			changes["drop_index"], err = indexesToDrop(cmd.Context(), c, name, *dropIndexes)
 			if err != nil {
@@ -217,7 +230,7 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 			}
 		}
 		if len(changes) == 0 {
-			return shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --backup, --index, --drop-index, --no-indexes"))
+			return shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --backup, --keep-changes, --index, --drop-index, --no-indexes"))
 		}
 
 		updated, err := admin.PatchBucket(cmd.Context(), c, name, changes)

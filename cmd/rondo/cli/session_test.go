@@ -161,6 +161,7 @@ func fixtures() map[string]string {
 		"/v1/watch/carts": `{"reset":true,"resume_token":"1"}
 {"key":"bob","context":"c9","values":[{"value":"tea\nmilk","content_type":"text/plain; charset=utf-8","modified":"2026-11-21T10:00:00Z","version":"v9"}]}
 {"key":"bob","context":"c10","values":[]}
+{"resume_token":"2","more":true}
 `,
 		"/v1/hints": `{"paused":false,"known":true,"targets":[{"target":"n2","id":"a2","count":1234,"bytes":56789,"oldest_s":191.5,"delivered":7,"rate":0,"error":"it is not alive","divergent_partitions":2},
  {"target":"n3","id":"a3","count":0,"bytes":0,"oldest_s":0,"delivered":2000,"rate":812.5,"error":"","divergent_partitions":0}]}`,

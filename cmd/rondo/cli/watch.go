@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 
@@ -18,10 +20,16 @@ the bucket is dropped, its keys are reported as deleted and the watch continues.
 
 -o json prints one document per line. A deleted or expired key has no values.
 
-See docs/api/watch.md.`
+With --since (preview), also print tokens from which a later run can resume,
+through any node if the bucket has --keep-changes. After a reset, discard your
+token and your copy: all keys follow. --limit then continues to the next token.
+
+See docs/api/watch.md and docs/guides/sync.md.`
 
 const watchExamples = `  rondo watch flags
   rondo watch messages room42/
+  rondo watch products --since ""
+  rondo watch products --since "$(cat token)" -o json
   rondo watch flags -o json | while read -r change; do ./reload "$change"; done`
 
 func newWatchCommand(s *shell.Session) *cobra.Command {
@@ -33,7 +41,8 @@ func newWatchCommand(s *shell.Session) *cobra.Command {
 		Args:    cobra.RangeArgs(1, 2),
 	}
 	limit := cmd.Flags().Int("limit", 0, "exit after printing `N` keys (default: no limit)")
-	level := cmd.Flags().String("consistency", "", "consistency `LEVEL` of the reads: local, quorum, each or all; quorum in linearizable buckets (default: the bucket's)")
+	level := cmd.Flags().String("consistency", "", "consistency `LEVEL` of the reads: local, quorum, each or all; quorum in linearizable buckets (default: the bucket's, or quorum with --since)")
+	since := cmd.Flags().String("since", "", "resume after `TOKEN`, and print tokens and resets; \"\" starts with all keys")
 	s.AddOutputFlag(cmd.Flags(), "table", "json")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
@@ -44,13 +53,13 @@ func newWatchCommand(s *shell.Session) *cobra.Command {
 		if len(args) > 1 {
 			prefix = args[1]
 		}
-		format := keyChangeText
-		if s.JSON {
-			format = keyChangeJSON
+		c = c.With(client.Options{R: *level})
+		if cmd.Flags().Changed("since") {
+			return printChanges(cmd.Context(), s, c, args[0], prefix, *since, *limit)
 		}
 
 		printed := 0
-		for object, err := range c.With(client.Options{R: *level}).Watch(cmd.Context(), args[0], prefix) {
+		for object, err := range c.Watch(cmd.Context(), args[0], prefix) {
 			if err != nil && client.IsTemporary(err) {
 				s.Logf("retrying: %v", err)
 				continue
@@ -58,7 +67,7 @@ func newWatchCommand(s *shell.Session) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := s.Print(format(object)); err != nil {
+			if err := printKeyChange(s, object); err != nil {
 				return err
 			}
 			printed++
@@ -69,6 +78,57 @@ func newWatchCommand(s *shell.Session) *cobra.Command {
 		return nil
 	})
 	return cmd
+}
+
+// printChanges prints changes, resets and tokens. It stops only at a token, or else repeated runs with a
+// small limit would never advance.
+func printChanges(ctx context.Context, s *shell.Session, c *client.Client, bucket, prefix, since string, limit int) error {
+	resetFormat := "-- RESET (%s): discard your token and your copy\n"
+	tokenFormat := "-- token %s (more: %t)\n"
+	if s.JSON {
+		resetFormat = `{"reset":true,"reason":%q,"resume_token":""}` + "\n"
+		tokenFormat = `{"resume_token":%q,"more":%t}` + "\n"
+	}
+	onReset := func(reason api.ResetReason) error {
+		reason = cmp.Or(reason, api.ResetChangesNotKept) // older nodes give no reason
+		s.Logf("reset (%s): all keys follow, and replace your copy", reason)
+		return s.Print(fmt.Sprintf(resetFormat, reason))
+	}
+
+	printed := 0
+	for page, err := range c.Changes(ctx, bucket, prefix, since, onReset) {
+		if client.IsTemporary(err) {
+			s.Logf("retrying: %v", err)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		for _, object := range page.Changes {
+			if err := printKeyChange(s, object); err != nil {
+				return err
+			}
+		}
+		printed += len(page.Changes)
+		if page.More && (page.Token == "" || page.Token == since) {
+			continue
+		}
+		since = page.Token
+		if err := s.Print(fmt.Sprintf(tokenFormat, page.Token, page.More)); err != nil {
+			return err
+		}
+		if limit > 0 && printed >= limit {
+			break
+		}
+	}
+	return nil
+}
+
+func printKeyChange(s *shell.Session, object *api.Object) error {
+	if s.JSON {
+		return s.Print(keyChangeJSON(object))
+	}
+	return s.Print(keyChangeText(object))
 }
 
 // keyChangeText formats the new state of a key as one line.

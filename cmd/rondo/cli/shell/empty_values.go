@@ -11,7 +11,7 @@ import (
 // FlagsThatMayBeEmpty lists the flags for which "" is an ordinary value, or allows less than any
 // other. Do not modify it.
 var FlagsThatMayBeEmpty = []string{
-	"value", "is", "cursor", "group", "zone", "http-names", "cors-origins", "trusted-proxies",
+	"value", "is", "cursor", "since", "group", "zone", "http-names", "cors-origins", "trusted-proxies",
 }
 
 // LastArgumentMayBeEmpty is the key of a cobra annotation for a command whose last argument is data.
