@@ -35,7 +35,8 @@ import { viewState } from './router.js'
 import { isAdmin, mayManage } from './session.js'
 import { loading, titleBar } from './widgets.js'
 
-const knownSettings = [...Object.keys(defaultSettings), 'consistency', 'group', 'index', 'backup']
+const knownSettings = Object.keys(defaultSettings)
+  .concat('consistency', 'group', 'index', 'backup', 'keep_changes')
 
 const typeDescriptions = {
   siblings: 'Keeps all concurrent writes, for the application to merge.',
@@ -75,6 +76,7 @@ function inputsFor(settings) {
     sloppy: String(settings.sloppy),
     backup: String(settings.backup ?? true),
     ttl: settings.ttl === '0s' ? '' : settings.ttl,
+    keep_changes: settings.keep_changes ?? '',
     index: (settings.index ?? []).join('\n'),
   }
 }
@@ -105,6 +107,8 @@ function settingsForInput(view, name) {
       return { group: parseDelimiter(text) }
     case 'ttl':
       return { ttl: text.trim() || defaultSettings.ttl }
+    case 'keep_changes':
+      return { keep_changes: text.trim() || null }
     case 'index':
       return indexEdits(view)
     default:
@@ -227,6 +231,11 @@ function settingsForm(view, submit) {
           'Backups',
           select(inputs, 'backup', [['true', 'include the keys'], ['false', 'exclude the keys']]),
           'Exclude only data that you can rebuild.',
+        ),
+        field(
+          'Keep changes',
+          textInput(inputs, 'keep_changes', { placeholder: 'off' }),
+          'How long a watch can resume, such as 48h. A preview.',
         ),
       ),
     ),
@@ -360,6 +369,9 @@ function consequences({ inputs, stored }) {
   }
   if (inputs.backup === 'false' && original.backup === 'true') {
     sentences.push('Later backups cannot restore its keys.')
+  }
+  if (original.keep_changes && !parseFloat(inputs.keep_changes)) {
+    sentences.push('Watches can no longer resume from their saved tokens.')
   }
   for (const index of indexEdits({ inputs, stored }).drop_index) {
     sentences.push(`The index ${index} is dropped, and queries by it stop working.`)

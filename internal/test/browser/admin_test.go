@@ -31,9 +31,10 @@ func testBucketSettings(c *console) {
 	c.shows("bucket cache already exists")
 	c.inspect("bucket-new")
 	c.fill("Name", "locks")
+	c.fill("Keep changes", "90m")
 	c.press("Create")
 	c.shows("Created bucket locks.")
-	c.wantSettings("locks", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"consistency":"linearizable","ttl":"0s","group":"/"}`)
+	c.wantSettings("locks", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"consistency":"linearizable","ttl":"0s","group":"/","keep_changes":"1h30m"}`)
 
 	c.visit("#/data/cache?settings")
 	c.shows("This bucket has keys")
