@@ -39,6 +39,7 @@ func TestConformance(t *testing.T) {
 	t.Run("kill", func(t *testing.T) { s.testOutage(t, (*proc.Process).Kill) })
 	t.Run("pause", func(t *testing.T) { s.testOutage(t, (*proc.Process).Pause) })
 	t.Run("shop", s.testShops)
+	t.Run("sync guide", s.testSyncGuide)
 	t.Run("web", s.testWebApplications)
 }
 
@@ -53,8 +54,9 @@ func (s suite) testScenarios(t *testing.T) {
 		{"applications", direct, applicationScenarios},
 		{"retries", direct, retryScenarios()},
 		{"overload", direct, overloadScenarios},
+		{"changes", direct, scenarios{"resume": (*scenario).resumedChanges}},
 		{"leases", direct, scenarios{"renewal": (*scenario).renewedLock, "stolen lock": (*scenario).stolenLock}},
-		{"nginx", s.startBalancer(t), scenarios{"awkward keys": (*scenario).awkwardKeys, "conditions": (*scenario).conditions}},
+		{"nginx", s.startBalancer(t, balancer.Nginx), scenarios{"awkward keys": (*scenario).awkwardKeys, "conditions": (*scenario).conditions}},
 	}
 	for _, impl := range s.clients {
 		for _, group := range groups {
@@ -107,20 +109,20 @@ func (s suite) testBurst(t *testing.T) {
 	}
 }
 
-// startBalancer runs the supplied configuration of nginx, and returns its URL.
-func (s suite) startBalancer(t *testing.T) string {
+// startBalancer runs a supplied configuration, and returns its URL.
+func (s suite) startBalancer(t *testing.T, config balancer.Config) string {
 	var addresses []string
 	for _, node := range s.nodes {
 		addresses = append(addresses, fmt.Sprint(node.Host, ":", node.HTTP))
 	}
-	return "https://" + balancer.Start(t, balancer.Nginx, addresses, s.secret).Address
+	return "https://" + balancer.Start(t, config, addresses, s.secret).Address
 }
 
 // testOutage makes a node fail while all clients use it: directly, and through a load balancer.
 func (s suite) testOutage(t *testing.T, fail func(*proc.Process) error) {
 	const writes = 10 // enough for the Go client to open a pipeline
 	victim := s.nodes[0]
-	balanced := s.startBalancer(t)
+	balanced := s.startBalancer(t, balancer.Nginx)
 	runs := map[string]*scenario{}
 	for _, impl := range s.clients {
 		// With the balancer listed several times, safe requests are retried there.

@@ -30,6 +30,7 @@ type Command struct {
 	Reverse bool     `json:"reverse,omitempty"`
 	Limit   int      `json:"limit,omitempty"`
 	Cursor  string   `json:"cursor,omitempty"`
+	Since   string   `json:"since,omitempty"`
 
 	Settings Settings `json:"settings,omitzero"`
 	Calls    int      `json:"calls,omitempty"`
@@ -40,6 +41,8 @@ type Settings struct {
 	Resolve string   `json:"resolve,omitempty"`
 	Index   []string `json:"index,omitempty"`
 	TTLMS   int64    `json:"ttl_ms,omitempty"`
+
+	KeepChangesMS *int64 `json:"keep_changes_ms,omitempty"`
 }
 
 // Options have the meanings of client.Options.
@@ -84,6 +87,8 @@ type Reply struct {
 	Deleted  int     `json:"deleted"`
 	Count    int     `json:"count"`
 	Ready    bool    `json:"ready"`
+
+	Resets []api.ResetReason `json:"resets"`
 }
 
 // Failure is an error that a client has returned.

@@ -87,7 +87,11 @@ func (d *driver) execute(c command) (reply, error) {
 		return burst(ctx, db, c)
 	case "configure_bucket":
 		ttl := time.Duration(c.Settings.TTLMS) * time.Millisecond
-		_, err := db.ConfigureBucket(ctx, c.Bucket, client.BucketConfig{Resolve: c.Settings.Resolve, Index: c.Settings.Index, TTL: ttl})
+		config := client.BucketConfig{Resolve: c.Settings.Resolve, Index: c.Settings.Index, TTL: ttl}
+		if ms := c.Settings.KeepChangesMS; ms != nil {
+			config.KeepChanges = new(time.Duration(*ms) * time.Millisecond)
+		}
+		_, err := db.ConfigureBucket(ctx, c.Bucket, config)
 		return reply{}, err
 	case "drop_index":
 		return reply{}, db.DropIndex(ctx, c.Bucket, c.By)
@@ -121,6 +125,8 @@ func (d *driver) execute(c command) (reply, error) {
 		d.isReady = false
 		d.nextChange, d.stopWatch = iter.Pull2(db.WatchWithReady(ctx, c.Bucket, string(c.Prefix), func() { d.isReady = true }))
 		return reply{}, nil
+	case "changes":
+		return changes(ctx, db, c)
 	case "next":
 		object, err, ok := d.nextChange()
 		if !ok {
@@ -245,6 +251,31 @@ func list(ctx context.Context, db *client.Client, c command) (r reply, _ error) 
 			return r, err
 		}
 		r.Objects = append(r.Objects, reply{Key: []byte(key)})
+	}
+	return r, nil
+}
+
+func changes(ctx context.Context, db *client.Client, c command) (r reply, _ error) {
+	onReset := func(reason api.ResetReason) error {
+		r.Resets = append(r.Resets, reason)
+		return nil
+	}
+	for page, err := range db.Changes(ctx, c.Bucket, string(c.Prefix), c.Since, onReset) {
+		if client.IsTemporary(err) {
+			continue
+		}
+		if err != nil {
+			return r, err
+		}
+		for _, change := range page.Changes {
+			object := versionsOf(change.Context, change.Values)
+			object.Key = []byte(change.Key)
+			r.Objects = append(r.Objects, object)
+		}
+		r.Token = page.Token
+		if !page.More {
+			break
+		}
 	}
 	return r, nil
 }

@@ -126,6 +126,14 @@ const commands = {
     };
     watch = db.watch(c.bucket, keyOf(c.prefix), { onReady, signal: cancellation.signal });
   },
+  async changes(c) {
+    const objects = [];
+    const resets = [];
+    for await (const page of db.changes(c.bucket, keyOf(c.prefix), { since: c.since, onReset: (reason) => resets.push(reason) })) {
+      objects.push(...page.changes.map(encode));
+      if (!page.more) return { objects, token: page.token, resets };
+    }
+  },
   async next() {
     const { done, value } = await watch.next();
     return done ? { error: { message: "the watch has ended" } } : { ...encode(value), ready: isReady };

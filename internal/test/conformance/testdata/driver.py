@@ -80,8 +80,9 @@ def operation(fields):
 
 
 def in_seconds(options):
-    if "ttl_ms" in options:
-        options["ttl"] = options.pop("ttl_ms") / 1000
+    for name in ("ttl", "keep_changes"):
+        if f"{name}_ms" in options:
+            options[name] = options.pop(f"{name}_ms") / 1000
     return options
 
 
@@ -205,6 +206,17 @@ class Driver:
                 self.is_ready = threading.Event()
                 self.watch = self.db.watch(bucket, prefix, on_ready=self.is_ready.set)
                 self.close_later(self.watch.aclose if IS_ASYNC else self.watch.close)
+            case "changes":
+                objects = []
+                resets = []
+                since = command.get("since", "")
+                pages = self.db.changes(bucket, prefix, since=since, on_reset=resets.append)
+                while True:
+                    page = await anext(pages) if IS_ASYNC else next(pages)
+                    objects += map(describe, page.changes)
+                    if not page.more:
+                        await resolve(pages.aclose() if IS_ASYNC else pages.close())
+                        return {"objects": objects, "token": page.token, "resets": resets}
             case "next":
                 change = await anext(self.watch) if IS_ASYNC else next(self.watch)
                 return describe(change) | {"ready": self.is_ready.is_set()}
