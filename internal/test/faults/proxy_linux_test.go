@@ -63,6 +63,7 @@ func TestProxies(t *testing.T) {
 		{"keys", (*proxiedCluster).testKeys},
 		{"sizes", (*proxiedCluster).testSizes},
 		{"transfers", (*proxiedCluster).testTransfers},
+		{"resume tokens", (*proxiedCluster).testResumeTokens},
 		{"signatures", (*proxiedCluster).testSignatures},
 		{"rules", (*proxiedCluster).testRules},
 		{"restart", (*proxiedCluster).testRestart},

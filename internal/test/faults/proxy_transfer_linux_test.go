@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os/exec"
@@ -18,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // curl runs curl as admin, and returns the body of the response.
@@ -32,6 +34,25 @@ func (p *proxy) curl(input io.Reader, path string, args ...string) (string, erro
 	cmd.Stdin = input
 	body, err := cmd.Output()
 	return string(body), err
+}
+
+// A token of 4 KiB reaches a node; 60 nodes need about a third of that. A browser that reconnects sends two.
+func (c *proxiedCluster) testResumeTokens() {
+	if _, err := exec.LookPath("curl"); err != nil {
+		effort.Missing(c.t, "the program curl is needed: "+err.Error())
+	}
+	const path = "/v1/watch/followed?wait=1ms"
+	_, err := admin.SetBucket(c.t.Context(), c.direct, "followed", api.Bucket{N: 3, Resolve: "lww", KeepChanges: "1h"})
+	c.must(err)
+	token := strings.Repeat("A", 4<<10)
+	for _, p := range c.startProxies() {
+		for _, test := range []struct{ query, header string }{{"&since=" + token, ""}, {"", token}, {"&since=" + token, token}} {
+			p.until(func(context.Context) error { // a node may not know the setting yet
+				body, err := p.curl(nil, path+test.query, "--header", "Last-Event-ID: "+test.header)
+				return poll.Expect(strings.Contains(body, string(api.ResetInvalidToken)), "got %q and %v, want a reset for the token", body, err)
+			})
+		}
+	}
 }
 
 // An import may exceed every limit on bodies, and curl notices an export that is cut off.
