@@ -57,12 +57,13 @@ type readAttempt struct {
 }
 
 func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt {
+	included := t.replicasToInclude(&options)
 	return readAttempt{
 		quorumCall:   quorumCall[readReply]{c: c, target: *t, op: "read", results: make([]replicaResult, len(t.replicas))},
 		options:      options,
 		linearizable: t.bucket.Linearizable,
-		candidates:   t.need.CountedReplicas(),
-		included:     t.replicasToInclude(options.Include),
+		candidates:   t.need.CountedReplicas() | included,
+		included:     included,
 		tally:        tally.Read{RequiredQuorums: t.need},
 	}
 }

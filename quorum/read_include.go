@@ -4,27 +4,29 @@ import (
 	"context"
 	"slices"
 
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
 )
 
-// replicasToInclude returns the replicas to ask for ReadOptions.Include. A node that does not count for the
-// read, such as a former owner, may have passed its state to any of those that do.
-func (t *target) replicasToInclude(nodes []ring.NodeID) (replicas tally.Set) {
-	for _, node := range nodes {
-		i := t.countedIndex(node)
-		if i < 0 {
-			return t.need.CountedReplicas()
+// replicasToInclude returns the replicas to ask for ReadOptions.Include. A node that cannot be asked, such as a
+// former owner, may have passed its state to any of those that count for the read.
+func (t *target) replicasToInclude(options *ReadOptions) (replicas tally.Set) {
+	for _, node := range options.Include {
+		if i := t.includableIndex(node, options.R); i >= 0 {
+			replicas |= 1 << i
+		} else {
+			replicas |= t.need.CountedReplicas()
 		}
-		replicas |= 1 << i
 	}
 	return replicas
 }
 
-// countedIndex returns the index of a node, or -1 if it does not count for the consistency level.
-func (t *target) countedIndex(node ring.NodeID) int {
+// includableIndex returns the index of a node, or -1 if a read cannot include it. Only a local read asks replicas
+// that do not count. For other levels, those are read replicas, which have nothing of their own.
+func (t *target) includableIndex(node ring.NodeID, level request.Level) int {
 	i := slices.Index(t.replicas, node)
-	if i < 0 || !t.need.CountedReplicas().Has(i) {
+	if i >= 0 && level != request.LocalQuorum && !t.need.CountedReplicas().Has(i) {
 		return -1
 	}
 	return i
@@ -46,7 +48,7 @@ func (a *readAttempt) awaitIncluded(ctx context.Context) {
 // omittedNodes returns ReadResult.Omitted.
 func (a *readAttempt) omittedNodes() (omitted []ring.NodeID) {
 	for _, node := range a.options.Include {
-		if i := a.target.countedIndex(node); i >= 0 && !a.tally.ObjectKnown.Has(i) {
+		if i := a.target.includableIndex(node, a.options.R); i >= 0 && !a.tally.ObjectKnown.Has(i) {
 			omitted = append(omitted, node)
 		}
 	}
