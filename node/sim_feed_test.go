@@ -367,3 +367,26 @@ func TestFeedWaitsForTheUpgradeOfAllMembers(t *testing.T) {
 		a.ok("n1", http.MethodPatch, "buckets/b", keepChanges)
 	})
 }
+
+func TestFeedThroughALaggingRegion(t *testing.T) {
+	const settings = `{"keep_changes":"48h","r":"local","w":"local"}`
+	withFeed(t, "set exchange=off hints=off collection=off; regions eu=3 us=3", settings, func(t *testing.T, a *apiTest, c *feedConsumer) {
+		a.do("cut-region us", "wait 15s")
+		c.writeKeys("n1", "k", "")
+		a.do("wait 15s", "heal", "reconnected", "wait 5s")
+		c.wantKeys("n4", "k", 1)
+
+		a.do("must region remove us", "settled n1 n2 n3")
+		c.wantReset("n1", api.ResetChangesLost)
+	})
+}
+
+func TestFeedOfAQuietPrefixOutrunsTrimming(t *testing.T) {
+	withFeed(t, "cluster 1", `{"keep_changes":"2s"}`, func(t *testing.T, a *apiTest, c *feedConsumer) {
+		quiet := newFeedConsumer(a, "&prefix=quiet")
+		time.AfterFunc(time.Second, func() { c.writeKeys("n1", "busy", "") })
+		for _, event := range quiet.lines("n1", "12s") {
+			assert.Empty(t, event.Reason)
+		}
+	})
+}

@@ -3,7 +3,6 @@ package watch
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
@@ -40,9 +39,10 @@ type ChangedKey struct {
 // nodePage is the part of a page that comes from one node. Its entries are removed as they are delivered.
 type nodePage struct {
 	logPage
-	node    ring.NodeID
-	cursor  *cursor
-	isEarly bool // it ends before an expiry that lies in this node's future
+	node      ring.NodeID
+	cursor    *cursor
+	isEarly   bool // it ends before an expiry that lies in this node's future
+	lacksData bool // it is lost, and its node has not recovered yet
 }
 
 // newPage counts the lost logs, and collects the keys of the others.
@@ -107,6 +107,7 @@ func (p *Page) addLog(c *cursor, log *nodePage) {
 	c.generation = log.Generation
 	c.stamp = log.From
 	log.cursor = c
+	log.lacksData = c.isLost && log.Recovering
 	p.logs[log.node] = log
 }
 
@@ -118,9 +119,6 @@ func (l *nodePage) cutAt(stamp uint64) {
 func (p *Page) addKeys(log *nodePage) {
 	for _, change := range log.Changes {
 		for _, name := range change.Names {
-			if !strings.HasPrefix(name, p.feed.watcher.filter.key) {
-				continue
-			}
 			key := p.byName[name]
 			if key == nil {
 				key = &ChangedKey{Name: name, stamp: change.Stamp}
@@ -167,10 +165,7 @@ func (p *Page) advance(log *nodePage) {
 	if log.cursor.isStalled {
 		return
 	}
-	isPending := func(name string) bool {
-		key := p.byName[name]
-		return key != nil && !key.isDelivered
-	}
+	isPending := func(name string) bool { return !p.byName[name].isDelivered }
 	for len(log.Changes) > 0 {
 		if slices.ContainsFunc(log.Changes[0].Names, isPending) {
 			return
@@ -233,7 +228,11 @@ func (p *Page) Finish() (token string, progress Progress) {
 
 	if progress == CaughtUp && !isComplete {
 		awaitsFormerMember := slices.ContainsFunc(f.cursors, func(c cursor) bool { return c.hasLeft })
-		if awaitsFormerMember || !p.sets.hasCoverage(func(node ring.NodeID) bool { return isAtEnd[hashOf(node)] }) {
+		isReporting := func(node ring.NodeID) bool {
+			log := p.logs[node]
+			return isAtEnd[hashOf(node)] && !log.lacksData
+		}
+		if awaitsFormerMember || !p.sets.hasCoverage(isReporting) {
 			progress = Blocked
 		}
 	}

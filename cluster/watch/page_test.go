@@ -11,7 +11,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/record"
 )
 
@@ -165,5 +167,52 @@ func TestTokenFromALaterLayout(t *testing.T) {
 		isNewest = true
 		_, err = w.OpenFeed(t.Context(), later.token())
 		assert.NoError(t, err, "after a rollback of all nodes")
+	})
+}
+
+func TestRecoveringLogDoesNotMakeUpForAnAbsentOne(t *testing.T) {
+	f, sets := newTestFeed(t, 3)
+	responses := logsOf(false, "", "")
+	responses[hashOf(feedNode(0))].logPage = logPage{Generation: 1, Recovering: true}
+	_, progress := f.newPage(sets, responses).Finish()
+	assert.Equal(t, Blocked, progress)
+}
+
+func TestFewFeedsHoldLargePages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newNodesOf(t, []ring.Member{{ID: a, Name: "a", Weight: 1}}).hub()
+		defer h.Close()
+		var requested int
+		h.config.Logs = &Logs{
+			RPC:       rpc.NewMux(a, nil),
+			Now:       time.Now,
+			LiveNodes: func() []ring.NodeID { return []ring.NodeID{a} },
+			Settings:  func(*ring.Layout) map[string]ring.ChangeLog { return map[string]ring.ChangeLog{"flags": {ID: 1}} },
+			ReadLocal: func(query storage.ChangeQuery) (storage.ChangePage, error) {
+				requested = query.MaxBytes
+				return storage.ChangePage{More: true}, nil
+			},
+		}
+		readLogMethod.Handle(h.config.Logs.RPC, h.config.Logs.serve)
+		w := watchPrefix(t, h, "", "")
+		defer w.Close()
+		open := func(wantBytes int) *Feed {
+			f, err := w.OpenFeed(t.Context(), "")
+			require.NoError(t, err)
+			for range 2 { // the first page is a reset
+				_, err = f.Next(t.Context(), time.Now())
+				require.NoError(t, err)
+			}
+			require.Equal(t, wantBytes, requested)
+			return f
+		}
+
+		var last *Feed
+		for range maxLargePages {
+			last = open(largePageBytes)
+		}
+		open(smallPageBytes)
+		last.ReleasePage()
+		open(largePageBytes)
 	})
 }

@@ -16,8 +16,11 @@ import (
 )
 
 const (
-	// pageBytes limits the storage.ChangeCost of what a feed takes from all logs at once.
-	pageBytes = 2 << 20
+	// These limit the storage.ChangeCost of what a feed takes from all logs at once. Large pages have fewer
+	// duplicates, but a feed holds its page until the client has received it, so a node has only a few.
+	largePageBytes = 2 << 20
+	smallPageBytes = 32 << 10
+	maxLargePages  = 16
 
 	// endOfLog is a stamp that no log reaches, so a query after it returns only where the log ends.
 	endOfLog = math.MaxInt64
@@ -38,7 +41,7 @@ func (m *logQuery) Wire(c *wire.Codec) {
 	c.Fixed64(&m.LogID)
 	wire.Text(c, &m.Prefix)
 	c.Fixed64(&m.After)
-	wire.Int(c, &m.MaxBytes, 1, pageBytes)
+	wire.Int(c, &m.MaxBytes, 1, largePageBytes)
 }
 
 type logPage storage.ChangePage
@@ -57,6 +60,20 @@ func (m *logPage) Wire(c *wire.Codec) {
 // countUpTo returns how many of the page's entries have at most this stamp.
 func (m *logPage) countUpTo(stamp uint64) int {
 	return sort.Search(len(m.Changes), func(i int) bool { return m.Changes[i].Stamp > stamp })
+}
+
+// answer returns what the node would have responded to a query that starts within the page.
+func (m *logPage) answer(query logQuery) logPage {
+	page := storage.ChangePage{From: query.After, To: query.After, Generation: m.Generation, Recovering: m.Recovering}
+	cost := 0
+	for _, change := range m.Changes[m.countUpTo(query.After):] {
+		if cost >= query.MaxBytes {
+			page.More = true
+			break
+		}
+		cost += page.Append(change, query.Prefix)
+	}
+	return logPage(page)
 }
 
 // tail holds the newest entries of one node's durable log, for all feeds of a topic. Feeds that have caught up
@@ -84,7 +101,7 @@ func (h *Hub) tailOf(t *topic, key tailsKey, node ring.NodeID) (_ *tail, maxByte
 	if t.tails[node] == nil {
 		t.tails[node] = &tail{page: logPage{More: true}}
 	}
-	return t.tails[node], min(pageBytes/2, maxLogBytes/len(h.topics))
+	return t.tails[node], min(largePageBytes/2, maxLogBytes/len(h.topics))
 }
 
 // read returns the tail as of notBefore or later. If necessary, it calls fetch on another goroutine.

@@ -17,9 +17,10 @@ const (
 
 // position is the content of a feed's resume token. It grants nothing, so it is not signed.
 type position struct {
-	subject uint64 // a hash of the cluster's ID, the bucket's name and the prefix
-	logID   uint64 // see ring.ChangeLog
-	region  uint64 // a hash of the only region whose logs are read, or 0 for all
+	subject uint64   // a hash of the cluster's ID, the bucket's name and the prefix
+	logID   uint64   // see ring.ChangeLog
+	region  uint64   // a hash of the only region whose logs are read, or 0 for all
+	visited []uint64 // hashes of the regions that have served local reads since region became 0
 
 	// These describe the layout that cursors reflect.
 	epoch       uint64
@@ -55,6 +56,7 @@ func (p *position) Wire(c *wire.Codec) {
 	for _, field := range []*uint64{&p.region, &p.epoch, &p.ringVersion, &p.revision, &p.departures, &p.vanished, &p.tolerable} {
 		c.Uvarint(field)
 	}
+	wire.List(c, &p.visited, 8, c.Fixed64)
 	var previous cursor
 	wire.List(c, &p.cursors, 11, func(next *cursor) {
 		c.Fixed64(&next.node)

@@ -97,6 +97,7 @@ type Handlers struct {
 	config      Config
 	tokens      atomic.Pointer[clusterTokens] // cache for tokenCodec
 	watchReads  *budget.Queue
+	feedReads   *budget.Queue // separate, because these reads wait for a slow replica
 	exportReads *semaphore.Weighted
 
 	watchers      *budget.Limit // watch streams and long polls
@@ -113,6 +114,7 @@ func New(config Config) *Handlers {
 	return &Handlers{
 		config:        config,
 		watchReads:    budget.NewQueue("watch_reads", maxWatchReads),
+		feedReads:     budget.NewQueue("feed_reads", maxWatchReads),
 		exportReads:   semaphore.NewWeighted(maxExportReads),
 		watchers:      budget.NewDividedLimit("watchers", config.MaxWatchers),
 		prefixDeletes: budget.NewDividedLimit("prefix_deletes", maxPrefixDeletes),
@@ -124,7 +126,7 @@ func New(config Config) *Handlers {
 
 // Limits returns the limits on concurrent requests and their memory, for metrics.
 func (h *Handlers) Limits() []budget.Metered {
-	return []budget.Metered{h.watchers, h.prefixDeletes, h.transfers, h.watchReads, h.exportMemory, h.importMemory}
+	return []budget.Metered{h.watchers, h.prefixDeletes, h.transfers, h.watchReads, h.feedReads, h.exportMemory, h.importMemory}
 }
 
 // WatcherCount returns the number of open watch streams and long polls.

@@ -199,7 +199,7 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budge
 	for i, key := range keys {
 		reads[i] = s.newRead(key, &memory)
 	}
-	if err := s.handlers.readForWatcher(ctx, s.call, reads); err != nil {
+	if err := s.handlers.readForWatcher(ctx, s.call, s.handlers.watchReads, reads); err != nil {
 		return err
 	}
 
