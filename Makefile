@@ -159,7 +159,7 @@ stress: ## find flaky tests: run tests COUNT times with random pauses; select th
 ## Parts of test-full
 
 # The tests of package node that simulate whole clusters for many seeds or scripts.
-SIMULATIONS = ^Test(Simulation|Fallbacks|FallbacksMatchModel|OversizedKeysMatchModel|Progress|GrayFaults|ReferenceModel|Scripts|Regions|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
+SIMULATIONS = ^Test(Simulation|FeedMirrors|Fallbacks|FallbacksMatchModel|OversizedKeysMatchModel|Progress|GrayFaults|ReferenceModel|Scripts|Regions|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
 # The pattern of the tests that do more at a higher effort. The others have run in "make test".
 SCALED = $$($(GO) -C internal/tools run ./scaled $$($(GO) list -f '{{.Dir}}' ./...))

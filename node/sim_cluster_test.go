@@ -113,6 +113,8 @@ type simulation struct {
 	deployment *deployment // nil unless the cluster was started with "deploy"
 	ledger     []*ledgerKey
 
+	mirrors *mirrorRun // nil unless the script has "mirrors prepare"
+
 	secretFile string // the cluster secret's file; "" if there is no secret
 	secretLine int    // the line of that file that the nodes use
 	rotating   bool   // a secret rotation is in progress

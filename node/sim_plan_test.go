@@ -297,7 +297,7 @@ func isFault(line string) bool {
 	switch word, _, _ := strings.Cut(line, " "); word {
 	case "secret", "cluster", "regions", "failover", "must", "abandon", "load", "wait", "finish":
 		return false
-	case "deploy", "ledger", "take-over", "audit", "check-nothing-recovered":
+	case "deploy", "ledger", "take-over", "audit", "check-nothing-recovered", "mirrors":
 		return false
 	}
 	return true

@@ -147,6 +147,8 @@ import (
 //	reconnected                       wait up to a minute until all nodes see each other as alive
 //	finish                            stop the load, remove all faults, and check the history
 //	check-nothing-recovered           after finish: no write of the load may be in a recovery bucket
+//	mirrors prepare|start [n=2]|check consumers of the change feed: before "cluster", and in place of
+//	                                  "load" and "finish"
 //
 // The following commands need a cluster that was started with the first of them:
 //
@@ -165,6 +167,9 @@ func (s *simulation) run(line string) (out string, err error) {
 		return "", errors.New("empty command")
 	}
 	name, args := words[0], words[1:]
+	if s.mirrors != nil {
+		s.mirrors.oracle.observeCommand(name, args)
+	}
 	if name == "set" && len(args) > 1 && !strings.Contains(args[0], "=") { // "set NODE ..." changes a member
 		return s.runRingCommand(name, args)
 	}
@@ -182,6 +187,8 @@ func (s *simulation) run(line string) (out string, err error) {
 		return "", nil
 	case "finish":
 		return s.verdict()
+	case "mirrors":
+		return s.runMirrorCommand(args)
 	case "check-nothing-recovered":
 		return "", s.checkNothingRecovered()
 	case "put", "get", "delete":
