@@ -83,7 +83,8 @@ type modelBucket struct {
 	grouped bool
 	keys    map[string]*modelKey
 
-	unindexed bool // its indexes are added later
+	unindexed    bool // its indexes are added later
+	keepsChanges bool
 }
 
 func (b *modelBucket) isLinearizable() bool {

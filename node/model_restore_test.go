@@ -78,6 +78,7 @@ func (r *modelRun) restoreUnderTraffic(bucket *modelBucket, saved map[modelName]
 	for _, key := range keys[:len(keys)-1] {
 		r.sendWrite(bucket, key, remove, "")
 	}
+	r.checkMirrors()                                                     // so that only the restore can report these keys again
 	time.Sleep(pick[time.Duration](r.random, 0, 0, 5, 20) * time.Second) // tombstones may be collected
 
 	hasRead := make(chan struct{})

@@ -39,6 +39,7 @@ import (
 // model in model_reference_test.go. Add new features of the data API to both files. The requests to
 // a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go,
 // restores under traffic in model_restore_test.go, and oversized keys in model_oversized_test.go.
+// The consumers of the change feed are in model_feed_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -132,6 +133,7 @@ type modelRun struct {
 	clients    map[*simHost]*client.Client
 	buckets    []*modelBucket
 	table      *tableRun
+	mirrors    []*modelMirror
 	through    []*simHost  // the nodes that receive requests, while they are up
 	noMajority atomic.Bool // watchers get errors meanwhile
 
@@ -181,6 +183,9 @@ func (r *modelRun) run() {
 	r.createTable()
 	watched := pick(r.random, r.buckets...)
 	checkWatcher := r.watch(watched)
+	for _, bucket := range r.buckets {
+		r.startMirrors(bucket)
+	}
 	r.startFault()
 	for i := range modelRequests {
 		switch {
@@ -206,6 +211,10 @@ func (r *modelRun) run() {
 		}
 		r.avoidExpiry(bucket, modelMargin)
 		r.request(bucket, key)
+		r.pollMirrors(bucket)
+		if i%50 == 49 {
+			r.checkMirrors()
+		}
 	}
 	for _, bucket := range r.buckets {
 		r.avoidExpiry(bucket, modelMargin)
@@ -216,14 +225,19 @@ func (r *modelRun) run() {
 		r.checkExpiryMarkers()
 	}
 	checkWatcher()
+	r.checkMirrors()
 	r.checkTransfers()
 	r.checkRestoresUnderTraffic(5)
+	r.checkMirrors()
 	r.checkDrop(watched)
+	r.checkMirrors()
 	buckets := r.buckets // checkTransactions replaces them
 	r.checkTransactions()
+	r.checkMirrors()
 	for _, bucket := range buckets {
 		r.checkAbsoluteExpiry(bucket)
 	}
+	r.checkMirrors()
 }
 
 // checkExpiryMarkers lets values expire while a member is down, and then uses their keys. The member stays
@@ -323,6 +337,7 @@ func (r *modelRun) checkDrop(bucket *modelBucket) {
 		r.failf("drop: status %d", status)
 	}
 	clear(bucket.keys)
+	r.expectMirrorReset(api.ResetBucketChanged, bucket)
 	maps.DeleteFunc(r.reads, func(key modelName, _ []modelRead) bool { return key.bucket == bucket.kind })
 	maps.DeleteFunc(r.revision, func(key modelName, _ uint64) bool { return key.bucket == bucket.kind })
 	r.replays = nil // idempotency keys are stored with their keys
@@ -524,6 +539,7 @@ func (r *modelRun) startCluster() {
 		if r.fault == ownersAreCutOff {
 			bucket.grouped = false // cutOffOwners hashes the whole key
 		}
+		bucket.keepsChanges = modelKeepsChanges(r.seed)
 		bucket.level = "quorum"
 		if r.regions == localInOneOfTwo && kind != linearizableBucket {
 			bucket.level = "local"
@@ -540,6 +556,9 @@ func (b *modelBucket) settings() api.Bucket {
 	settings.W = api.Level(b.level)
 	settings.DW = api.Level(b.level)
 	settings.Index = b.indexes()
+	if b.keepsChanges {
+		settings.KeepChanges = mirrorRetention.String()
+	}
 	if b.grouped {
 		settings.Group = "/"
 	}
@@ -706,6 +725,7 @@ func (r *modelRun) loseMajority() {
 	r.do("wipe n2 n3")
 	r.do("wait 25s")
 	apiOf(r.t, r.s).rebuild("n2")
+	r.expectMirrorReset(api.ResetChangesLost, r.buckets...)
 	r.do("wait 5s") // until the watcher has reconnected
 }
 
@@ -1204,7 +1224,7 @@ func (r *modelRun) watch(bucket *modelBucket) (check func()) {
 			// After a reset the watcher has the key from a listing, and is not notified if only
 			// some of its siblings expire.
 			mayReset := r.fault == replicaRestarts || r.fault == memberIsRemoved || r.fault == majorityIsLost
-			if mayReset && len(bucket.key(key, time.Now()).versions) > 0 {
+			if mayReset && !bucket.keepsChanges && len(bucket.key(key, time.Now()).versions) > 0 {
 				values = slices.DeleteFunc(values, func(v api.Value) bool { return !v.Expires.IsZero() && v.Expires.Before(time.Now()) })
 			}
 			r.checkValues(bucket, key, values)

@@ -28,11 +28,13 @@ type modelTxnReplay struct {
 // watcher. It runs last, so that changes to it do not affect the seeds that planted bugs rely on.
 func (r *modelRun) checkTransactions() {
 	second := &modelBucket{kind: secondLinearizableBucket, level: "quorum", keys: map[string]*modelKey{}}
+	second.keepsChanges = modelKeepsChanges(r.seed)
 	require.NoError(r.t, r.s.setBucket("n1", string(second.kind), second.settings()))
 	time.Sleep(2 * time.Second) // until all nodes know the settings
 	r.buckets = []*modelBucket{r.bucket(linearizableBucket), second}
 
 	checkWatcher := r.watch(second)
+	r.startMirrors(second)
 	for i := range modelTransactions {
 		if r.fault == replicaRestarts && i%12 == 6 {
 			r.stopOrStart()
@@ -42,6 +44,7 @@ func (r *modelRun) checkTransactions() {
 		}
 		r.avoidAllExpiry()
 		r.transact(r.randomTransaction())
+		r.pollMirrors(second)
 		r.avoidAllExpiry()
 		r.request(pick(r.random, r.buckets...), pick(r.random, modelKeys...))
 		if i%6 == 5 {
