@@ -67,13 +67,22 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	const allNodes = "n1 n2 n3"
 	script := readRecipes(t, "upgrades.md")[0].script
 	require.Contains(t, script, allNodes)
-	for _, p := range env.nodes {
+	lacksFeed := !acceptsKeepChanges(t, env.nodes[0])
+	for i, p := range env.nodes {
+		if lacksFeed && i > 0 {
+			assert.False(t, acceptsKeepChanges(t, env.nodes[0]), "keep_changes is accepted before %s is upgraded", p.Name)
+		}
 		env.run(strings.Replace(script, allNodes, p.Name, 1))
 		awaitExpiryAndCollection(t, env.nodes)
 		env.backups.run("backup", env.backups.url())
 	}
 	env.checkUpgraded()
 	finishPaging()
+	feed := startResumedWatch(t, env.nodes[0])
+	for _, p := range env.nodes {
+		feed.write(otherNode(env.nodes, p))
+		feed.resume(p)
+	}
 
 	for _, a := range applications {
 		a.stopWriting()
@@ -92,6 +101,15 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	for _, a := range applications {
 		assert.Equal(t, a.written, a.findAll(connect(t, restored...)), "the restored bucket %s", a.bucket)
 	}
+}
+
+// acceptsKeepChanges tries to set keep_changes through a node. A refusal must name the setting.
+func acceptsKeepChanges(t *testing.T, p *process) bool {
+	t.Helper()
+	status, body, err := request(t.Context(), http.MethodPatch, p.url+"/v1/buckets/"+resumedBucket, strings.NewReader(resumedSettings), nil)
+	require.NoError(t, err)
+	assert.Contains(t, string(body), "keep_changes")
+	return status == http.StatusOK
 }
 
 // buildPreviousRelease builds the latest release before HEAD, and returns the path of its program.
