@@ -42,6 +42,7 @@ type mirrorReset struct {
 	at     time.Time
 	node   string
 	reason api.ResetReason
+	level  string
 }
 
 func (m *mirror) String() string { return fmt.Sprintf("%s of %s at %s", m.name, m.bucket, m.level) }
@@ -156,7 +157,7 @@ func (m *mirror) stream(ctx context.Context, h *simHost, wait time.Duration, max
 // reload replaces the copy after a reset.
 func (m *mirror) reload(ctx context.Context, h *simHost, reason api.ResetReason) error {
 	if m.token != "" {
-		m.resets = append(m.resets, mirrorReset{time.Now(), h.name, reason})
+		m.resets = append(m.resets, mirrorReset{time.Now(), h.name, reason, m.level})
 	}
 	keys, err := m.list(ctx, h)
 	if err != nil {

@@ -456,6 +456,7 @@ type mirrorOracle struct {
 	lost        map[mirrorLog]string // why a node's log may count as lost
 	tooManyLost time.Time            // when that became a majority of the replicas
 	failedOver  time.Time
+	regionLeft  time.Time // that may reset a local consumer which has visited the region
 }
 
 // mirrorLog names a log. The feed counts each removal that a consumer has not seen, so a node that rejoins
@@ -491,7 +492,7 @@ func (o *mirrorOracle) lose(log mirrorLog, why string) {
 }
 
 func (o *mirrorOracle) allowsAny() bool {
-	return o.allows(mirrorReset{at: time.Now(), reason: api.ResetChangesLost})
+	return o.allows(mirrorReset{at: time.Now(), reason: api.ResetChangesLost, level: "local"})
 }
 
 func (o *mirrorOracle) allows(reset mirrorReset) bool {
@@ -500,6 +501,9 @@ func (o *mirrorOracle) allows(reset mirrorReset) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	blamesLogs := reset.reason == api.ResetChangesLost || reset.reason == api.ResetChangesTrimmed
+	if reset.level == "local" && reset.reason == api.ResetChangesLost && precedes(o.regionLeft) {
+		return true
+	}
 	return precedes(o.failedOver) || blamesLogs && precedes(o.tooManyLost)
 }
 
@@ -553,6 +557,9 @@ func (o *mirrorOracle) followRing(next *ring.Layout) {
 		if _, hasLeft := o.departed[member.ID]; hasLeft && !o.layout.IsMember(member.ID) {
 			o.rejoins[member.ID]++
 		}
+	}
+	if len(next.Regions()) < len(o.layout.Regions()) && o.regionLeft.IsZero() {
+		o.regionLeft = time.Now()
 	}
 	o.layout = next
 }
