@@ -185,7 +185,8 @@ func TestFeedReportsTheExpiryOfOneSibling(t *testing.T) {
 		a.createBucket("b", keepChangesOnce)
 		c.wantReset("n1", api.ResetNoToken)
 
-		a.do("start n4", "must join n4", "settled n1 n2 n3 n4")
+		a.do("start n4", "wait 5s") // its backfill must not find the transferred keys
+		a.do("must join n4", "settled n1 n2 n3 n4")
 		assert.Zero(t, c.poll("n4").events, "events for transfers")
 		a.do("wait 45s")
 		c.wantKeys("n2", "old", 1)
