@@ -119,8 +119,8 @@ func (c *ChangeLogs) logExpiries(bucket string, log *changeLog, until uint64) (m
 func (c *ChangeLogs) writeExpired(log *changeLog, batch *leveldb.Batch, latest uint64, names []string) error {
 	c.lastExpiry = max(c.lastExpiry, latest)
 	batch.Put(record.MetadataKey(record.MetaLastLoggedExpiry), binary.BigEndian.AppendUint64(nil, c.lastExpiry))
-	log.closeMu.Lock()
-	defer log.closeMu.Unlock()
+	log.sealMu.Lock()
+	defer log.sealMu.Unlock()
 	log.putChanges(batch, c.db.nowNanos(), latest, names)
 	return c.db.write(batch)
 }

@@ -103,6 +103,13 @@ type dbReader interface {
 // errStopScan ends a scan early. It is not a failure.
 var errStopScan = errors.New("scan stopped")
 
+func ignoreStopScan(err error) error {
+	if errors.Is(err, errStopScan) {
+		return nil
+	}
+	return err
+}
+
 // partitionCount returns the number of partitions, or 0 if it is not set yet.
 func (d *database) partitionCount() int { return int(d.partitions.Load()) }
 

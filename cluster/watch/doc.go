@@ -24,5 +24,5 @@
 //	feed.go        Feed: following the durable logs through ring changes and losses
 //	page.go        Page: advancing a feed past the keys that were delivered
 //	tail.go        the request for a durable log, and sharing it between feeds
-//	token.go       the position of a feed
+//	position.go    the position of a feed, and its token
 package watch

@@ -10,7 +10,7 @@ import (
 )
 
 // Page is a set of changed keys from a Feed. The caller reads the keys from NextKeys, reports each to
-// Delivered, and calls Finish. A cursor passes an entry only when its keys were delivered from reads that
+// RecordRead, and calls Finish. A cursor passes an entry only when its keys were delivered from reads that
 // included the entry's node. Page is not safe for concurrent use.
 type Page struct {
 	// Reset, unless it is "", says why the client must read all keys again. Only Token may be called then.
@@ -32,17 +32,17 @@ type ChangedKey struct {
 	Name      string
 	Reporters []ring.NodeID // the nodes that have logged it, which its read must include
 
-	stamp       uint64
-	isDelivered bool
+	stamp   uint64
+	wasRead bool
 }
 
 // nodePage is the part of a page that comes from one node. Its entries are removed as they are delivered.
 type nodePage struct {
 	logPage
-	node      ring.NodeID
-	cursor    *cursor
-	isEarly   bool // it ends before an expiry that lies in this node's future
-	lacksData bool // it is lost, and its node has not recovered yet
+	node         ring.NodeID
+	cursor       *cursor
+	awaitsExpiry bool // it ends before an expiry that lies in this node's future
+	lacksData    bool // it is lost, and its node has not recovered yet
 }
 
 // newPage counts the lost logs, and collects the keys of the others.
@@ -52,7 +52,7 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 		_, isLive := responses[c.node]
 		isGone := c.hasLeft && !isLive
 		if isGone {
-			f.vanished++
+			f.lostFormerMembers++
 			p.foundLoss = true
 		}
 		return isGone
@@ -85,7 +85,7 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 		// This node decides what has expired, so it must not pass an expiry before its own time does.
 		if i := slices.IndexFunc(log.Changes, func(c record.Change) bool { return c.Expiry > now }); i >= 0 {
 			log.cutAt(log.Changes[i].Stamp - 1)
-			log.isEarly = true
+			log.awaitsExpiry = true
 		}
 		log.cursor.isStalled = false
 		p.addKeys(log)
@@ -140,7 +140,7 @@ func (p *Page) NextKeys(limit int) (keys []*ChangedKey) {
 		switch {
 		case len(keys) == limit:
 			return keys
-		case !key.isDelivered && len(key.Reporters) > 0:
+		case !key.wasRead && len(key.Reporters) > 0:
 			keys = append(keys, key)
 		case len(keys) == 0:
 			p.keys = p.keys[1:]
@@ -149,15 +149,15 @@ func (p *Page) NextKeys(limit int) (keys []*ChangedKey) {
 	return keys
 }
 
-// Delivered records that a key was sent, from a read that has included all its reporters except omitted.
+// RecordRead records that a key was sent, from a read that has included all its reporters except omitted.
 // Their logs stall before the key, and are tried again by the next page. If the read has failed, all
 // reporters count as omitted.
-func (p *Page) Delivered(key *ChangedKey, omitted []ring.NodeID) {
+func (p *Page) RecordRead(key *ChangedKey, omitted []ring.NodeID) {
 	for _, node := range omitted {
 		p.advance(p.logs[node])
 		p.logs[node].cursor.isStalled = true
 	}
-	key.isDelivered = true
+	key.wasRead = true
 }
 
 // advance moves the cursor of a log past the entries whose keys have been delivered.
@@ -165,7 +165,7 @@ func (p *Page) advance(log *nodePage) {
 	if log.cursor.isStalled {
 		return
 	}
-	isPending := func(name string) bool { return !p.byName[name].isDelivered }
+	isPending := func(name string) bool { return !p.byName[name].wasRead }
 	for len(log.Changes) > 0 {
 		if slices.ContainsFunc(log.Changes[0].Names, isPending) {
 			return
@@ -194,7 +194,7 @@ const (
 	Blocked                  // too many logs or keys cannot be read now
 )
 
-// Finish ends a page for which NextKeys has no more keys, and returns the token.
+// Finish ends a page for which NextKeys has no more keys, and returns the token. The page must not be used afterwards.
 func (p *Page) Finish() (token string, progress Progress) {
 	f := p.feed
 	isAtEnd := map[uint64]bool{}
@@ -202,7 +202,7 @@ func (p *Page) Finish() (token string, progress Progress) {
 	mayClearLosses := !p.foundLoss && p.sets.layout.Phase() == ring.Stable
 	for _, log := range p.logs {
 		p.advance(log)
-		mustWait := log.cursor.isStalled || log.isEarly
+		mustWait := log.cursor.isStalled || log.awaitsExpiry
 		if log.More && !mustWait {
 			progress = Behind
 		}
@@ -214,13 +214,13 @@ func (p *Page) Finish() (token string, progress Progress) {
 	f.cursors = slices.DeleteFunc(f.cursors, func(c cursor) bool {
 		isDrained := c.hasLeft && isAtEnd[c.node]
 		if isDrained && c.isLost {
-			f.vanished++
+			f.lostFormerMembers++
 		}
 		return isDrained
 	})
 	if isComplete && mayClearLosses {
-		f.vanished = 0
-		f.tolerable = f.tolerableLosses(p.sets)
+		f.lostFormerMembers = 0
+		f.maxLostLogs = f.tolerableLosses(p.sets)
 		for i := range f.cursors {
 			f.cursors[i].isLost = false
 		}

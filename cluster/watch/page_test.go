@@ -26,7 +26,7 @@ func newTestFeed(t *testing.T, nodes int) (*Feed, readSets) {
 	layout, err := ring.NewFoundingLayout("cluster", 64, members, time.Now())
 	require.NoError(t, err)
 	sets := readSets{layout: layout, replicas: 3}
-	f := &Feed{watcher: &Watcher{}, logs: &Logs{Now: time.Now}, position: position{tolerable: ring.MaxReplicas}}
+	f := &Feed{watcher: &Watcher{}, logs: &Logs{Now: time.Now}, position: position{maxLostLogs: ring.MaxReplicas}}
 	f.followRing(sets, 0)
 	return f, sets
 }
@@ -74,10 +74,10 @@ func TestPageStallsTheLogsThatAReadOmits(t *testing.T) {
 		page := f.newPage(sets, logsOf(false, "abc", "abc", "abc"))
 		keys := page.NextKeys(10)
 		require.Len(t, keys, 3)
-		page.Delivered(keys[0], nil)
+		page.RecordRead(keys[0], nil)
 		assert.Equal(t, []uint64{1, 1, 1}, stampsOf(page.Token()))
-		page.Delivered(keys[1], test.omitted)
-		page.Delivered(keys[2], nil)
+		page.RecordRead(keys[1], test.omitted)
+		page.RecordRead(keys[2], nil)
 
 		token, progress := page.Finish()
 		assert.Equal(t, test.stamps, stampsOf(token))
@@ -89,7 +89,7 @@ func TestPageCutsLongLogsAtOneStamp(t *testing.T) {
 	f, sets := newTestFeed(t, 3)
 	page := f.newPage(sets, logsOf(true, "abcd", "ab", "abc"))
 	for _, key := range page.NextKeys(10) {
-		page.Delivered(key, nil)
+		page.RecordRead(key, nil)
 	}
 	token, progress := page.Finish()
 	assert.Equal(t, []uint64{2, 2, 2}, stampsOf(token))
@@ -115,7 +115,7 @@ func TestFeedRemembersThatTheRingWasSmall(t *testing.T) {
 	f, _ := newTestFeed(t, 1)
 	_, grown := newTestFeed(t, 3)
 	f.followRing(grown, 0)
-	assert.Zero(t, f.tolerable)
+	assert.Zero(t, f.maxLostLogs)
 }
 
 func TestTokenOfSixtyNodes(t *testing.T) {
@@ -163,7 +163,7 @@ func TestTokenFromALaterLayout(t *testing.T) {
 		later.revision++
 
 		_, err := w.OpenFeed(t.Context(), later.token())
-		assert.ErrorIs(t, err, ErrBehind)
+		assert.ErrorIs(t, err, errStaleLayout)
 		isNewest = true
 		_, err = w.OpenFeed(t.Context(), later.token())
 		assert.NoError(t, err, "after a rollback of all nodes")

@@ -104,6 +104,13 @@ func (h *Hub) tailOf(t *topic, key tailsKey, node ring.NodeID) (_ *tail, maxByte
 	return t.tails[node], min(largePageBytes/2, maxLogBytes/len(h.topics))
 }
 
+func (h *Hub) dropTails(t *topic) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	t.tails = nil
+	t.tailsKey = tailsKey{}
+}
+
 // read returns the tail as of notBefore or later. If necessary, it calls fetch on another goroutine.
 func (t *tail) read(ctx context.Context, notBefore time.Time, maxBytes int, fetch func(after uint64) (logPage, error)) (logPage, error) {
 	t.mu.Lock()

@@ -56,7 +56,7 @@ export class Watcher<T> {
   /** Yields the keys whose state differs from the one that was yielded last. */
   async *run(): AsyncGenerator<Entry<T>, void> {
     let { onReady } = this.options;
-    let unlisted = new Map(this.#known);
+    let unlisted = new Map<string, { key: Key }>();
     for await (const item of this.#follow()) {
       if (item instanceof Entry) {
         unlisted.delete(escapeKey(item.key));

@@ -92,7 +92,7 @@ func (c *ChangeLogs) trim(log *changeLog, cutoff, maxBytes uint64) (more bool, e
 	if trimmed == newest || mayKeep(log.oldest.Load()) {
 		return false, nil
 	}
-	if _, err := c.close(log); err != nil { // no entry may appear behind the mark
+	if _, err := c.seal(log); err != nil { // no entry may appear behind the mark
 		return false, err
 	}
 
