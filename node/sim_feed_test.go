@@ -177,7 +177,7 @@ func TestFeedReadsFromTheReporter(t *testing.T) {
 }
 
 func TestFeedReportsTheExpiryOfOneSibling(t *testing.T) {
-	withAPI(t, []string{"cluster 3 spare=1"}, func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"cluster 4"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", `{"n":1}`)
 		c := &feedConsumer{a: a}
 		c.writeKeys("n1", "old", "")
@@ -185,9 +185,9 @@ func TestFeedReportsTheExpiryOfOneSibling(t *testing.T) {
 		a.createBucket("b", keepChangesOnce)
 		c.wantReset("n1", api.ResetNoToken)
 
-		a.do("start n4", "wait 5s") // its backfill must not find the transferred keys
-		a.do("must join n4", "settled n1 n2 n3 n4")
-		assert.Zero(t, c.poll("n4").events, "events for transfers")
+		a.do("wait 3s") // the backfill must not find the transferred keys
+		a.do("must remove n4", "settled n1 n2 n3")
+		assert.Zero(t, c.poll("n3").events, "events for transfers")
 		a.do("wait 45s")
 		c.wantKeys("n2", "old", 1)
 	})
@@ -258,6 +258,7 @@ func TestFeedResets(t *testing.T) {
 		patch(keepChanges)
 		c.wantReset("n1", api.ResetBucketChanged)
 
+		assert.Equal(t, http.StatusBadRequest, a.call("n1", http.MethodGet, "watch/misspelled?wait=1ms&since="+c.token, "").Status)
 		c.query = "&prefix=k"
 		c.wantReset("n1", api.ResetInvalidToken)
 		c.token = c.token[1:]

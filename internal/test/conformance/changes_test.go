@@ -220,7 +220,7 @@ func readSyncedCopy(t *testing.T, dir string) (rows map[string]string) {
 	const program = `
 import json, sqlite3, sys
 copy = sqlite3.connect(sys.argv[1], timeout=60)
-print(json.dumps(dict(copy.execute("SELECT key, CAST(value AS TEXT) FROM items"))))
+print(json.dumps(dict(copy.execute("SELECT CAST(key AS TEXT), CAST(value AS TEXT) FROM items"))))
 `
 	output, err := exec.CommandContext(t.Context(), clients.Python(), "-c", program, filepath.Join(dir, "catalog.db")).CombinedOutput()
 	require.NoError(t, err, "%s", output)
