@@ -103,7 +103,9 @@ func startResumedWatch(t *testing.T, p *process) *resumedWatch {
 func (w *resumedWatch) write(p *process) {
 	w.t.Helper()
 	w.writes++
-	mustCall(w.t, http.StatusOK, http.MethodPut, fmt.Sprintf("%s/v1/kv/%s/%d?timeout=30s", p.url, resumedBucket, w.writes), "v")
+	status, body, err := request(w.t.Context(), http.MethodPut, fmt.Sprintf("%s/v1/kv/%s/%d?timeout=30s", p.url, resumedBucket, w.writes), strings.NewReader("v"), nil)
+	require.NoError(w.t, err)
+	require.Equal(w.t, http.StatusOK, status, "%s", body)
 }
 
 // resume waits for the event of the latest key.
