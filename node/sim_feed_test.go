@@ -392,3 +392,19 @@ func TestFeedOfAQuietPrefixOutrunsTrimming(t *testing.T) {
 		}
 	})
 }
+
+func TestFeedIsResetWithoutItsFirstRegion(t *testing.T) {
+	withFeed(t, "regions eu=3 us=3", `{"keep_changes":"48h","r":"local"}`, func(t *testing.T, a *apiTest, c *feedConsumer) {
+		a.do("must region remove eu", "settled n4 n5 n6")
+		c.wantReset("n4", api.ResetChangesLost)
+	})
+}
+
+func TestFeedIsResetAfterAnAcceptedLoss(t *testing.T) {
+	withFeed(t, "cluster 4", keepChangesOnce, func(t *testing.T, a *apiTest, c *feedConsumer) {
+		c.writeKeys("n1", "k", "")
+		c.wantKeys("n1", "k", 1)
+		a.do("crash n4", "wait 20s", "must remove n4 accept-loss", "settled n1 n2 n3", "start n4", "wait 10s")
+		c.wantReset("n1", api.ResetChangesLost)
+	})
+}

@@ -103,6 +103,13 @@ func (p *Page) addLog(c *cursor, log *nodePage) {
 		p.foundLoss = true
 		p.foundTrimmed = p.foundTrimmed || log.From > c.stamp
 	}
+	if hasGap {
+		c.names = 0
+	}
+	if len(log.Changes) > 0 {
+		first := &log.Changes[0]
+		first.Names = first.Names[min(c.names, uint64(len(first.Names))):]
+	}
 	c.isRemote = false
 	c.generation = log.Generation
 	c.stamp = log.From
@@ -167,10 +174,14 @@ func (p *Page) advance(log *nodePage) {
 	}
 	isPending := func(name string) bool { return !p.byName[name].wasRead }
 	for len(log.Changes) > 0 {
-		if slices.ContainsFunc(log.Changes[0].Names, isPending) {
+		first := &log.Changes[0]
+		if passed := slices.IndexFunc(first.Names, isPending); passed >= 0 {
+			first.Names = first.Names[passed:]
+			log.cursor.names += uint64(passed)
 			return
 		}
-		log.cursor.stamp = log.Changes[0].Stamp
+		log.cursor.stamp = first.Stamp
+		log.cursor.names = 0
 		log.Changes = log.Changes[1:]
 	}
 	log.cursor.stamp = log.To
@@ -227,14 +238,25 @@ func (p *Page) Finish() (token string, progress Progress) {
 	}
 
 	if progress == CaughtUp && !isComplete {
-		awaitsFormerMember := slices.ContainsFunc(f.cursors, func(c cursor) bool { return c.hasLeft })
 		isReporting := func(node ring.NodeID) bool {
 			log := p.logs[node]
 			return isAtEnd[hashOf(node)] && !log.lacksData
 		}
-		if awaitsFormerMember || !p.sets.hasCoverage(isReporting) {
+		if f.needsFormerMember(isAtEnd) || !p.sets.hasCoverage(isReporting) {
 			progress = Blocked
 		}
 	}
 	return f.token(), progress
+}
+
+// needsFormerMember reports whether a write may be only in logs that are lost or unread, one of which is that of
+// a former member. Its partitions are no longer known.
+func (p *position) needsFormerMember(isAtEnd map[uint64]bool) bool {
+	missing := p.lostFormerMembers
+	for _, c := range p.cursors {
+		if !p.skips(&c) && (c.isLost || !isAtEnd[c.node]) {
+			missing++
+		}
+	}
+	return missing > p.maxLostLogs && slices.ContainsFunc(p.cursors, func(c cursor) bool { return c.hasLeft })
 }

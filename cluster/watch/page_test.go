@@ -125,7 +125,7 @@ func TestTokenOfSixtyNodes(t *testing.T) {
 		f.cursors[i].generation = 1 << 32
 	}
 	token := f.token()
-	assert.Less(t, len(token), 2048)
+	assert.Less(t, len(token), 2100)
 	require.Equal(t, f.position, parseToken(token))
 
 	for i := range len(token) - 1 { // the last character has unused bits
@@ -138,11 +138,13 @@ func TestTokenOfSixtyNodes(t *testing.T) {
 
 func TestFeedWaitsForAFormerMemberThatStillRuns(t *testing.T) {
 	f, sets := newTestFeed(t, 3)
-	f.cursors = append(f.cursors, cursor{node: 1, wasMember: true, hasLeft: true})
 	responses := logsOf(false, "", "", "")
-	responses[1] = nil
-	_, progress := f.newPage(sets, responses).Finish()
-	assert.Equal(t, Blocked, progress)
+	for i, want := range []Progress{CaughtUp, Blocked} {
+		f.cursors = append(f.cursors, cursor{node: uint64(i), wasMember: true, hasLeft: true})
+		responses[uint64(i)] = nil
+		_, progress := f.newPage(sets, responses).Finish()
+		assert.Equal(t, want, progress, "%d do not respond", i+1)
+	}
 	assert.Zero(t, f.lostLogs())
 }
 
@@ -215,4 +217,18 @@ func TestFewFeedsHoldLargePages(t *testing.T) {
 		last.ReleasePage()
 		open(largePageBytes)
 	})
+}
+
+func TestTokenResumesWithinAnEntry(t *testing.T) {
+	f, sets := newTestFeed(t, 1)
+	for _, want := range []string{"a", "b", "c"} {
+		responses := logsOf(false, "a")
+		responses[hashOf(feedNode(0))].Changes[0].Names = []string{"a", "b", "c"}
+		page := f.newPage(sets, responses)
+		key := page.NextKeys(1)[0]
+		require.Equal(t, want, key.Name)
+		page.RecordRead(key, nil)
+		f.position = parseToken(page.Token())
+	}
+	assert.Equal(t, cursor{node: hashOf(feedNode(0)), stamp: 1, wasMember: true}, f.cursors[0])
 }

@@ -22,7 +22,7 @@ type position struct {
 	subject uint64   // a hash of the cluster's ID, the bucket's name and the prefix
 	logID   uint64   // see ring.ChangeLog
 	region  uint64   // a hash of the only region whose logs are read, or 0 for all
-	visited []uint64 // hashes of the regions that have served local reads since region became 0
+	visited []uint64 // hashes of the regions that have served local reads
 
 	// These describe the layout that cursors reflect.
 	epoch       uint64
@@ -42,6 +42,7 @@ type cursor struct {
 	node       uint64 // see hashOf
 	generation uint64 // see storage.ChangePage
 	stamp      uint64 // the states of all entries up to this one have been delivered
+	names      uint64 // and so have this many names of the next entry with the prefix
 
 	wasMember bool // false while the node is joining
 	hasLeft   bool // it is no longer a member, and the rest of its log is still to be read
@@ -60,12 +61,13 @@ func (p *position) Wire(c *wire.Codec) {
 	}
 	wire.List(c, &p.visited, 8, c.Fixed64)
 	var previous cursor
-	wire.List(c, &p.cursors, 11, func(next *cursor) {
+	wire.List(c, &p.cursors, 12, func(next *cursor) {
 		c.Fixed64(&next.node)
 		c.Check(next.node > previous.node, "nodes out of order")
 		c.Bools(&next.wasMember, &next.hasLeft, &next.isRemote, &next.isLost, &next.isStalled)
 		c.Uvarint(&next.generation)
 		c.Delta(&next.stamp, previous.stamp)
+		c.Uvarint(&next.names)
 		previous = *next
 	})
 }
@@ -102,8 +104,8 @@ func (p *position) lostLogs() uint64 {
 	return lost
 }
 
-// hasLostRegion reports whether a visited region was removed. If it was lagging, the consumer has received old
-// states from it, and its logs will never report the new ones.
+// hasLostRegion reports whether a visited region was removed. The consumer relies on its logs to report
+// what it lacked, and they never will.
 func (p *position) hasLostRegion(layout *ring.Layout) bool {
 	return slices.ContainsFunc(p.visited, func(region uint64) bool {
 		return !slices.ContainsFunc(layout.Regions(), func(r ring.Region) bool { return hashOf(r.Name) == region })
@@ -158,6 +160,7 @@ func (p *position) followRing(sets readSets, stamp uint64) {
 		// If a join was canceled, the other owners have had a quorum for every write.
 		if c.wasMember && !c.isRemote {
 			c.hasLeft = true
+			c.isLost = c.isLost || layout.LossAcceptedAt() > p.ringVersion // its log does not name the keys that were lost with it
 			p.cursors = append(p.cursors, c)
 		}
 	}
