@@ -43,6 +43,10 @@ func (c *Client) Changes(ctx context.Context, bucket, prefix, since string, onRe
 		options.R = cmp.Or(options.R, "quorum") // a listing at the bucket's level could be stale
 		pages := &pager{yield: yield, onReset: onReset, token: since}
 		w := watcher{Client: c.With(options), bucket: bucket, prefix: prefix, consumer: pages, resumeToken: since}
+		if options.R == "local" {
+			options.R = "each" // the listing may fail over to another region than that of the token
+		}
+		w.lister = c.With(options)
 		w.run(ctx, func(err error) bool { return yield(nil, err) })
 	}
 }

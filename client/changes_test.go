@@ -95,3 +95,19 @@ func TestChangesNeedsOnReset(t *testing.T) {
 	}
 	assert.ErrorContains(t, got, "onReset is nil")
 }
+
+func TestLocalChangesListAllRegions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var levels []string
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			levels = append(levels, r.URL.Query().Get("r"))
+			io.WriteString(w, `{"reset":true,"resume_token":"R","keys":[]}`+"\n")
+		})
+		for page, err := range c.With(Options{R: "local"}).Changes(t.Context(), "b", "", "", func(api.ResetReason) error { return nil }) {
+			if !assert.NoError(t, err) || !page.More {
+				break
+			}
+		}
+		assert.Equal(t, []string{"local", "each"}, levels)
+	})
+}

@@ -53,7 +53,7 @@ func (c *Client) WatchWithReady(ctx context.Context, bucket, prefix string, read
 			known:  map[api.Key]uint64{},
 			seed:   maphash.MakeSeed(),
 		}
-		w := watcher{Client: c, bucket: bucket, prefix: prefix, consumer: filter}
+		w := watcher{Client: c, lister: c, bucket: bucket, prefix: prefix, consumer: filter}
 		w.run(ctx, func(err error) bool { return yield(nil, err) })
 	}
 }
@@ -82,6 +82,7 @@ type watcher struct {
 	bucket   string
 	prefix   string
 	consumer watchConsumer
+	lister   *Client // for the listing after a reset
 
 	resumeToken string // the resume position; "" means that all keys must be read
 	received    bool   // the current stream has delivered a line
@@ -189,7 +190,7 @@ func (w *watcher) deliver(ctx context.Context, event api.WatchEvent) error {
 func (w *watcher) listAllKeys(ctx context.Context) error {
 	query := url.Values{"values": {"true"}}
 	setUnlessEmpty(query, "prefix", w.prefix)
-	for object, err := range paginate[api.Object](ctx, w.Client, w.bucket, query, math.MaxInt, objectPageSize) {
+	for object, err := range paginate[api.Object](ctx, w.lister, w.bucket, query, math.MaxInt, objectPageSize) {
 		if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeInvalidArgument {
 			return fmt.Errorf("%w: %w", errListingRejected, err)
 		}

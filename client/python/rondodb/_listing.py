@@ -104,6 +104,7 @@ class Watcher:
         self._session = session
         self._bucket = bucket
         self._query = query
+        self._listing_query = query | {"values": True}
         self._known: dict[str, int] = {}  # for each existing key, a hash of its last yielded state
         self._resume_token = ""  # without one, a stream begins with a reset
         self._reply: Reply | None = None  # of the latest stream
@@ -139,6 +140,8 @@ class Watcher:
     ) -> AsyncGenerator[ChangePage, None]:
         """Yield all changes after a token."""
         self._resume_token = token
+        if self._query["r"] == "local":  # the listing may reach another region than the token's
+            self._listing_query["r"] = "each"
         changes: list[Entry] = []
         size = 0
         async with aclosing(self._items(on_error)) as items:
@@ -234,9 +237,8 @@ class Watcher:
         if event.get("reset"):
             self._resume_token = ""
             yield _Reset(event.get("reason", ""))
-            query = self._query | {"values": True}
             try:
-                async for found in paginate(self._cluster, self._bucket, query):
+                async for found in paginate(self._cluster, self._bucket, self._listing_query):
                     yield found
             except InvalidArgumentError as error:
                 # The watch of the same keys was valid, so the bucket was dropped between two pages.

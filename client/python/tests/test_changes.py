@@ -30,6 +30,13 @@ class ChangesTest(ScriptedTest):
         self.assertEqual(self.follow(), [(1, "M"), (1, "T")])
         self.assertEqual(self.parameters("since"), ["S", "M"])
 
+    def test_local_lists_all_regions(self) -> None:
+        self.script(stream(RESET), stream('{"keys":[]}'))
+        for page in self.db.changes("b", r="local", on_reset=mock.Mock()):
+            if not page.more:
+                break
+        self.assertEqual(self.parameters("r"), ["local", "each"])
+
     def test_full_page_has_the_previous_token(self) -> None:
         value = '{"content_type":"text/plain","version":"v","value":"' + "x" * (16 << 20) + '"}'
         large = '{"key":"a","context":"1","values":[' + value + "]}"

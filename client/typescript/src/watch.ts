@@ -39,6 +39,7 @@ interface WireEvent extends WireEntry {
 export class Watcher<T> {
   /** The state that was yielded last for each existing key, by its escaped form. */
   readonly #known = new Map<string, { key: Key; state: string }>();
+  #listingOptions: Pick<WatchOptions, "r"> = {};
   /** "" means that all keys must be read. */
   #resumeToken = "";
   /** How far the current stream has come. */
@@ -79,6 +80,8 @@ export class Watcher<T> {
   /** Yields all changes after a token. */
   async *pages(token: string, onReset: (reason: string) => unknown): AsyncGenerator<ChangePage<T>, void> {
     this.#resumeToken = token;
+    // The listing may reach another region than that of the token.
+    if (this.options.r === "local") this.#listingOptions = { r: "each" };
     const changes: Entry<T>[] = [];
     let size = 0;
     const takePage = (more: boolean) => {
@@ -150,7 +153,7 @@ export class Watcher<T> {
         this.#phase = "listing";
         this.#resumeToken = "";
         yield { resetReason: event.reason ?? "" };
-        yield* listEntries<T>(this.transport, { ...this.options, bucket: this.bucket, query: prefixQuery(this.prefix) });
+        yield* listEntries<T>(this.transport, { ...this.options, ...this.#listingOptions, bucket: this.bucket, query: prefixQuery(this.prefix) });
         this.#listingRejected = false;
       }
       this.#phase = "following";

@@ -725,3 +725,11 @@ virtual("changes needs onReset, and ends with its error", async () => {
   await pages.next();
   await assert.rejects(pages.next(), /disk full/);
 });
+
+virtual("local changes list all regions", async () => {
+  const { db, requests } = scripted([eventLines(lostChanges), json({ keys: [] })]);
+  for await (const page of db.changes("b", "", { r: "local", onReset: () => {} })) {
+    if (!page.more) break;
+  }
+  assert.deepEqual(requests.map(({ url }) => url.searchParams.get("r")), ["local", "each"]);
+});
