@@ -558,8 +558,11 @@ func (o *mirrorOracle) followRing(next *ring.Layout) {
 			o.rejoins[member.ID]++
 		}
 	}
-	if len(next.Regions()) < len(o.layout.Regions()) && o.regionLeft.IsZero() {
-		o.regionLeft = time.Now()
+	for _, region := range o.layout.Regions() {
+		stays := slices.ContainsFunc(next.Regions(), func(r ring.Region) bool { return r.Name == region.Name })
+		if !stays && o.regionLeft.IsZero() {
+			o.regionLeft = time.Now()
+		}
 	}
 	o.layout = next
 }
