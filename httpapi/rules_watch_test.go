@@ -87,7 +87,7 @@ func testWatching(c *client) {
 	events := c.at(0, get(stream+"&wait=50ms", "Accept", "text/event-stream"))
 	c.untouched = false
 	assert.Equal(c.t, "text/event-stream", events.Header.Get("Content-Type"))
-	assert.Regexp(c.t, `^data: \{"reset":true,"resume_token":"`, string(events.Body))
+	assert.Regexp(c.t, `^data: \{"reset":true,"reason":"no_token","resume_token":"`, string(events.Body))
 	assert.Contains(c.t, string(events.Body), "}\nid: ")
 
 	// one key

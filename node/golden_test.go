@@ -71,9 +71,10 @@ type goldenFacts struct {
 	MerkleRoots map[string]string // by node, partition and n
 
 	// The oldest files lack these.
-	HasTransaction   bool // it is committed, and still has locks on registers/from and registers/to
-	HasInheritedKeys bool // the third backups inherit keys from the second
-	HasKeptBackup    bool // the first backups are kept until goldenKeepUntil
+	HasTransaction   bool   // it is committed, and still has locks on registers/from and registers/to
+	HasInheritedKeys bool   // the third backups inherit keys from the second
+	HasKeptBackup    bool   // the first backups are kept until goldenKeepUntil
+	ResumeToken      string // of the bucket b, from before a key has expired
 
 	dir string // of the release
 }
@@ -190,6 +191,10 @@ func checkGoldenDirectories(a *apiTest, facts *goldenFacts) {
 	a.wantBodyWith("cluster", `"last_backup":"2000-01-01T`)
 	a.wantBodyWith("events", `"kind":"ring_changed"`)
 	a.wantGoldenClientState(facts)
+	if facts.ResumeToken != "" {
+		consumer := feedConsumer{a: a, token: facts.ResumeToken}
+		assert.Equal(t, map[string]int{"expired": 0}, consumer.poll("n2").values)
+	}
 	if facts.HasTransaction {
 		a.wantValue("n2", "kv/registers/from", "1")
 		a.wantValue("n3", "kv/registers/to", "2")

@@ -80,6 +80,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 	for _, bucket := range goldenExports {
 		a.rondo(shell.ExitOK, "exported", "export", bucket, filepath.Join(w.backups, bucket+".jsonl"))
 	}
+	w.writeChangeLog()
 	w.recordClientState()
 	w.commitWithoutReleasingLocks()
 
@@ -198,6 +199,13 @@ func (w *goldenWriter) backUpOneChange() {
 	w.facts.HasInheritedKeys = true
 }
 
+// writeChangeLog leaves a token, and an expiry after it.
+func (w *goldenWriter) writeChangeLog() {
+	w.createBucket("b", keepChanges)
+	w.facts.ResumeToken = newFeedConsumer(w.apiTest, "").token
+	w.put("b/expired?ttl=1s", "1")
+}
+
 // commitWithoutReleasingLocks leaves a transaction whose writes are only in its slot.
 func (w *goldenWriter) commitWithoutReleasingLocks() {
 	w.txnMessages.lose("release", "read")
@@ -238,6 +246,7 @@ var recordsNotInCluster = []string{
 	"MetaRecovering", // storage.TestOpensPinnedDirectory has one
 	"MetaRegrouping",
 	"MetaDivergent",
+	"MetaLogGeneration",
 	// Written only during a ring change that has lost a majority.
 	"MetaWaiver",
 }
