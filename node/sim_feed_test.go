@@ -198,10 +198,13 @@ func TestFeedWaitsForItsOwnClock(t *testing.T) {
 		key := a.keyOf("b", "n2")
 		a.ok("n2", http.MethodPut, "kv/b/"+key, "1")
 		a.ok("n2", http.MethodPut, "kv/b/"+key+"?context=none&ttl=2s", "2")
-		a.do("clock n1 -10s", "wait 5s")
-		require.Equal(t, map[string]int{key: 2}, c.poll("n1").values)
-		a.do("wait 10s")
+		a.do("clock n1 -3s", "wait 4.2s")
 		assert.Equal(t, map[string]int{key: 1}, c.poll("n1").values)
+
+		a.do("clock n1 -1h")
+		for _, token := range []string{"", c.token} {
+			assert.Contains(t, a.call("n1", http.MethodGet, "watch/b?wait=1ms&since="+token, "").Detail, "behind that of another")
+		}
 	})
 }
 

@@ -61,14 +61,15 @@ func expiryTimes(siblings []vclock.Sibling) (times []uint64) {
 // checkClock starts a new generation if the cluster time has gone back over a logged expiry. Those values
 // are visible again, and no longer in the queue.
 func (c *ChangeLogs) checkClock(now uint64) error {
-	if now >= c.lastExpiry {
+	lastExpiry := c.lastExpiry.Load()
+	if now >= lastExpiry {
 		return nil
 	}
-	c.db.log.Warn("the cluster time went back over the expiry of values; watches may be reset", "by", time.Duration(c.lastExpiry-now))
+	c.db.log.Warn("the cluster time went back over the expiry of values; watches may be reset", "by", time.Duration(lastExpiry-now))
 	if err := c.startGeneration(); err != nil {
 		return err
 	}
-	c.lastExpiry = 0
+	c.lastExpiry.Store(0)
 	return c.db.putSynced(record.MetadataKey(record.MetaLastLoggedExpiry), nil)
 }
 
@@ -117,11 +118,12 @@ func (c *ChangeLogs) logExpiries(bucket string, log *changeLog, until uint64) (m
 }
 
 func (c *ChangeLogs) writeExpired(log *changeLog, batch *leveldb.Batch, latest uint64, names []string) error {
-	c.lastExpiry = max(c.lastExpiry, latest)
-	batch.Put(record.MetadataKey(record.MetaLastLoggedExpiry), binary.BigEndian.AppendUint64(nil, c.lastExpiry))
+	latest = max(latest, c.lastExpiry.Load())
+	c.lastExpiry.Store(latest)
+	batch.Put(record.MetadataKey(record.MetaLastLoggedExpiry), binary.BigEndian.AppendUint64(nil, latest))
 	log.sealMu.Lock()
 	defer log.sealMu.Unlock()
-	log.putChanges(batch, c.db.nowNanos(), latest, names)
+	log.putChanges(batch, c.db.nowNanos(), names)
 	return c.db.write(batch)
 }
 

@@ -111,7 +111,7 @@ func TestChangeLogWaitsForRunningWrites(t *testing.T) {
 		stripe := s.db.stripeOf(ring.NewKey("b", "slow"))
 		stripe.Lock()
 		var batch leveldb.Batch
-		s.changes.getOrCreate(7).putChanges(&batch, s.db.nowNanos(), 0, []string{"slow"})
+		s.changes.getOrCreate(7).putChanges(&batch, s.db.nowNanos(), []string{"slow"})
 		time.AfterFunc(time.Millisecond, func() {
 			defer stripe.Unlock()
 			assert.NoError(t, s.db.write(&batch))

@@ -10,7 +10,7 @@ import (
 
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
-	resume := position{subject: 1, logID: 2, region: 3, visited: []uint64{10}, epoch: 4, ringVersion: 5, revision: 6, departures: 7, lostFormerMembers: 8, maxLostLogs: 9, cursors: []cursor{
+	resume := position{cluster: 11, subject: 1, logID: 2, region: 3, visited: []uint64{10}, epoch: 4, ringVersion: 5, revision: 6, departures: 7, lostFormerMembers: 8, maxLostLogs: 9, cursors: []cursor{
 		{node: 1, generation: 2, stamp: 3, names: 4, wasMember: true, isRemote: true, isStalled: true},
 		{node: 4, stamp: 1, hasLeft: true, isRemote: true},
 		{node: 5, isLost: true, isStalled: true},
@@ -24,8 +24,8 @@ func TestGoldenSamples(t *testing.T) {
 			{complete: true, logID: 1, next: 3, keys: []string{"k", "l"}},
 		}}),
 		golden.Wire("log query", logQuery{Bucket: "b", LogID: 1, Prefix: "p", After: 2, MaxBytes: 3}),
-		golden.Wire("log page", logPage{From: 1, To: 3, More: true, Generation: 4, Changes: []record.Change{
-			{Stamp: 2, Offset: 5, Expiry: 6, Names: []string{"k", "l"}},
+		golden.Wire("log page", logPage{From: 1, To: 3, More: true, Generation: 4, LastExpiry: 6, Changes: []record.Change{
+			{Stamp: 2, Offset: 5, Names: []string{"k", "l"}},
 		}}),
 		golden.Exact("token", resume, []byte(resume.token()), func(b []byte) (position, error) { return parseToken(string(b)), nil }),
 	)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/record"
 )
 
 // Page is a set of changed keys from a Feed. The caller reads the keys from NextKeys, reports each to
@@ -39,10 +38,9 @@ type ChangedKey struct {
 // nodePage is the part of a page that comes from one node. Its entries are removed as they are delivered.
 type nodePage struct {
 	logPage
-	node         ring.NodeID
-	cursor       *cursor
-	awaitsExpiry bool // it ends before an expiry that lies in this node's future
-	lacksData    bool // it is lost, and its node has not recovered yet
+	node      ring.NodeID
+	cursor    *cursor
+	lacksData bool // it is lost, and its node has not recovered yet
 }
 
 // newPage counts the lost logs, and collects the keys of the others.
@@ -76,16 +74,10 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 		}
 	}
 
-	now := uint64(f.logs.Now().UnixNano())
 	for _, log := range p.logs {
 		// Long logs are cut at one stamp, so that the owners' entries for a write fall into the same page.
 		if log.More && !log.cursor.isStalled {
 			log.cutAt(cut)
-		}
-		// This node decides what has expired, so it must not pass an expiry before its own time does.
-		if i := slices.IndexFunc(log.Changes, func(c record.Change) bool { return c.Expiry > now }); i >= 0 {
-			log.cutAt(log.Changes[i].Stamp - 1)
-			log.awaitsExpiry = true
 		}
 		log.cursor.isStalled = false
 		p.addKeys(log)
@@ -213,11 +205,10 @@ func (p *Page) Finish() (token string, progress Progress) {
 	mayClearLosses := !p.foundLoss && p.sets.layout.Phase() == ring.Stable
 	for _, log := range p.logs {
 		p.advance(log)
-		mustWait := log.cursor.isStalled || log.awaitsExpiry
-		if log.More && !mustWait {
+		if log.More && !log.cursor.isStalled {
 			progress = Behind
 		}
-		isAtEnd[log.cursor.node] = !log.More && !mustWait
+		isAtEnd[log.cursor.node] = !log.More && !log.cursor.isStalled
 		isComplete = isComplete && isAtEnd[log.cursor.node]
 		mayClearLosses = mayClearLosses && !log.Recovering
 	}

@@ -125,7 +125,7 @@ func TestTokenOfSixtyNodes(t *testing.T) {
 		f.cursors[i].generation = 1 << 32
 	}
 	token := f.token()
-	assert.Less(t, len(token), 2100)
+	assert.Less(t, len(token), 100+35*60)
 	require.Equal(t, f.position, parseToken(token))
 
 	for i := range len(token) - 1 { // the last character has unused bits

@@ -19,6 +19,7 @@ const (
 
 // position is the content of a feed's resume token. It grants nothing, so it is not signed.
 type position struct {
+	cluster uint64   // a hash of its ID
 	subject uint64   // a hash of the cluster's ID, the bucket's name and the prefix
 	logID   uint64   // see ring.ChangeLog
 	region  uint64   // a hash of the only region whose logs are read, or 0 for all
@@ -54,6 +55,7 @@ type cursor struct {
 func hashOf[T ~string](text T) uint64 { return ring.Digest([]byte(text)) }
 
 func (p *position) Wire(c *wire.Codec) {
+	c.Fixed64(&p.cluster)
 	c.Fixed64(&p.subject)
 	c.Fixed64(&p.logID)
 	for _, field := range []*uint64{&p.region, &p.epoch, &p.ringVersion, &p.revision, &p.departures, &p.lostFormerMembers, &p.maxLostLogs} {

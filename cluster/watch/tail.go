@@ -49,9 +49,10 @@ type logPage storage.ChangePage
 func (m *logPage) Wire(c *wire.Codec) {
 	c.Bools(&m.More, &m.Recovering)
 	c.Uvarint(&m.Generation)
+	c.Uvarint(&m.LastExpiry)
 	c.Fixed64(&m.From)
 	c.Fixed64(&m.To)
-	wire.List(c, &m.Changes, 4, func(change *record.Change) {
+	wire.List(c, &m.Changes, 3, func(change *record.Change) {
 		c.Delta(&change.Stamp, m.From)
 		change.Wire(c)
 	})
@@ -64,7 +65,7 @@ func (m *logPage) countUpTo(stamp uint64) int {
 
 // answer returns what the node would have responded to a query that starts within the page.
 func (m *logPage) answer(query logQuery) logPage {
-	page := storage.ChangePage{From: query.After, To: query.After, Generation: m.Generation, Recovering: m.Recovering}
+	page := storage.ChangePage{From: query.After, To: query.After, Generation: m.Generation, Recovering: m.Recovering, LastExpiry: m.LastExpiry}
 	cost := 0
 	for _, change := range m.Changes[m.countUpTo(query.After):] {
 		if cost >= query.MaxBytes {

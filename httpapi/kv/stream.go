@@ -40,10 +40,6 @@ const (
 
 	// maxSinglesAfterRefusal is how many keys a stream reads one by one before it tries another batch.
 	maxSinglesAfterRefusal = 16
-
-	// maxClockSkew bounds how far the cluster time differs between nodes. Within it, an owner may
-	// announce the expiry of a value that is still live by this node's clock.
-	maxClockSkew = 5 * time.Second
 )
 
 // watchStream is the response to a watch on a prefix. It consists of three kinds of lines: a key
@@ -346,7 +342,7 @@ func unannouncedExpiry(object vclock.Object, now time.Time) int64 {
 		if expiry == 0 || object.Siblings[i].Tombstone {
 			continue
 		}
-		willBeAnnounced := object.CountValues() == 1 && expiry >= now.Add(maxClockSkew).UnixNano()
+		willBeAnnounced := object.CountValues() == 1 && expiry >= now.Add(watch.MaxClockSkew).UnixNano()
 		if !willBeAnnounced && (earliest == 0 || expiry < earliest) {
 			earliest = expiry
 		}

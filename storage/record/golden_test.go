@@ -45,7 +45,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("metadata log-generation", MetaLogGeneration),
 		golden.Constant("metadata last-logged-expiry", MetaLastLoggedExpiry),
 		golden.Constant("key space changes", SpaceChanges),
-		golden.Wire("change", Change{Offset: 1, Expiry: 2, Names: []string{"k", "l"}}),
+		golden.Wire("change", Change{Offset: 1, Names: []string{"k", "l"}}),
 		golden.Bytes("change log parts", []byte{LogTrimMark, LogChanges, LogExpiries, LogBackfill}),
 		golden.Bytes("change log key", LogKey(1, LogExpiries, 2, "name")),
 		golden.Exact("data key", key, AppendDataKey(nil, key), ParseDataKey),
