@@ -535,7 +535,7 @@ func (o *mirrorOracle) sample() {
 		switch name := o.s.nameOf(id); {
 		case o.layout.WillBeMember(id):
 			o.lose(log, name+" has left and rejoined")
-		case !o.first.IsMember(id):
+		case !o.first.IsMember(id), log.rejoins > 0:
 			o.lose(log, name+" has joined and left")
 		case !o.isAliveForAll(id):
 			o.lose(log, name+" was removed and is unreachable")
