@@ -259,7 +259,11 @@ func TestConcurrentRingChanges(t *testing.T) {
 		require.Error(t, errs[1-won], "round %d", round)
 		var problem *client.Error
 		require.ErrorAs(t, errs[1-won], &problem, "round %d", round)
-		assert.Equal(t, http.StatusConflict, problem.Status, "round %d", round)
+		if problem.Outcome == api.Unknown { // the winner reached its next phase before the loser learned of it
+			assert.ErrorContains(t, problem, "the ring has since advanced", "round %d", round)
+		} else {
+			assert.Equal(t, http.StatusConflict, problem.Status, "round %d", round)
+		}
 		c.awaitSettled(c.nodes...)
 		c.awaitWeight("n3", 2+2*round+won)
 	}
