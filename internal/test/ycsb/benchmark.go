@@ -69,31 +69,31 @@ func describeSetting(opts options) (setting, error) {
 		Threads:  opts.threads,
 		Duration: opts.duration.String(),
 	}
-	systems := []string{systemRondo}
-	if opts.selects(smallParts...) {
-		systems = opts.systems
+	var err error
+	s.Rondo, err = readVersion(opts.rondoBinary, "version", "rondo ")
+	if err != nil {
+		return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -rondo", err)
 	}
-	if opts.selects(largeParts...) {
-		systems = largeSystems
+	if opts.save && !strings.Contains(s.Rondo, "+") {
+		return s, fmt.Errorf("%s does not record its commit, which the tables must name; build it in a Git clone with -buildvcs=true", opts.rondoBinary)
 	}
-	if opts.selects(partDistance) {
-		systems = distanceSystems
+
+	isEtcdSelected := opts.selects(smallParts...) && slices.ContainsFunc(opts.systems, isEtcd)
+	if !isEtcdSelected && !opts.selects(partLarge, partTail, partSmallCache, partDistance) {
+		return s, nil
 	}
-	for _, system := range systems {
-		if !isEtcd(system) {
-			if _, err := exec.LookPath(opts.rondoBinary); err != nil {
-				return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -rondo", err)
-			}
-			continue
-		}
-		output, err := exec.Command(opts.etcdBinary, "--version").Output()
-		if err != nil {
-			return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -etcd", err)
-		}
-		firstLine, _, _ := strings.Cut(string(output), "\n")
-		s.Etcd = strings.TrimPrefix(firstLine, "etcd Version: ")
+	s.Etcd, err = readVersion(opts.etcdBinary, "--version", "etcd Version: ")
+	if err != nil {
+		return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -etcd", err)
 	}
 	return s, nil
+}
+
+// readVersion returns the first line that a program prints, without a prefix.
+func readVersion(program, argument, prefix string) (string, error) {
+	output, err := exec.Command(program, argument).Output()
+	firstLine, _, _ := strings.Cut(string(output), "\n")
+	return strings.TrimPrefix(firstLine, prefix), err
 }
 
 // round is one system's share of a round.

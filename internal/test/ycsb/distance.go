@@ -9,8 +9,6 @@ import (
 	"log"
 	"math"
 	"os"
-	"os/exec"
-	"strings"
 	"sync"
 	"time"
 
@@ -49,15 +47,6 @@ type distanceRun struct {
 
 // measureDistance gives each system a new cluster for each round trip. It fails if a request does.
 func measureDistance(ctx context.Context, opts options, s setting, report func(results) error) error {
-	output, err := exec.Command(opts.rondoBinary, "version").Output()
-	if err != nil {
-		return fmt.Errorf("ask %s for its version: %w", opts.rondoBinary, err)
-	}
-	firstLine, _, _ := strings.Cut(string(output), "\n")
-	s.Rondo = strings.TrimPrefix(firstLine, "rondo ")
-	if opts.save && !strings.Contains(s.Rondo, "+") {
-		return fmt.Errorf("%s does not record its commit, which the table must name; build it in a Git clone with -buildvcs=true", opts.rondoBinary)
-	}
 	s.Rounds = 1
 	s.Threads = 1
 	s.Records = distanceRecords
@@ -173,7 +162,7 @@ func distanceSection(p *part[distanceRun]) string {
 		}
 	}
 	s := p.Setting
-	return fmt.Sprintf("%s\nRondo %s and etcd %s, with one run of %s for each cell.\n%s", t, s.Rondo, s.Etcd, s.Duration, s.machineSentence())
+	return fmt.Sprintf("%s\nOne run of %s for each cell.\n%s", t, s.Duration, s.machineSentence())
 }
 
 func distanceCell(runs []distanceRun, system string, millis int, operation string) string {

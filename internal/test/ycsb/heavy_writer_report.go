@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/plotter"
@@ -19,9 +18,10 @@ func (r heavyRun) title() string {
 	return uploadLoads[r.Load].title
 }
 
-// mergeHeavyRuns keeps the saved runs that were not measured again. Either part may be nil.
+// mergeHeavyRuns keeps the saved runs that were not measured again, unless they are those of another
+// build. Either part may be nil.
 func mergeHeavyRuns(measured, saved *part[heavyRun]) *part[heavyRun] {
-	if measured == nil || saved == nil {
+	if measured == nil || saved == nil || measured.Setting.Rondo != saved.Setting.Rondo {
 		return cmp.Or(measured, saved)
 	}
 	compare := func(a, b heavyRun) int {
@@ -65,11 +65,6 @@ func heavyWriterTable(runs []heavyRun) string {
 		t.row("", "*Ratio*", "", rate, "", "", p99, "", "", "")
 	}
 	return t.String()
-}
-
-// machineSentence is sentence for the parts that have no rounds, records or threads.
-func (s setting) machineSentence() string {
-	return fmt.Sprintf("Measured on %s, on %d cores, with Go %s.\n", s.Date, s.Cores, strings.TrimPrefix(s.Go, "go"))
 }
 
 func (r heavyRun) hasChart() bool { return r.Nodes == 3 && r.Load == "1mib" && !r.Shared }

@@ -16,6 +16,12 @@ func TestHeavyRunsMergeByNodesAndLoad(t *testing.T) {
 	assert.Equal(t, []heavyRun{measured[1], saved[0], measured[0]}, merged.Runs)
 }
 
+func TestHeavyRunsOfAnotherBuildAreDropped(t *testing.T) {
+	saved := &part[heavyRun]{Setting: setting{Rondo: "0.1.0+aaaa"}, Runs: []heavyRun{{Nodes: 1, Load: "1mib"}}}
+	measured := &part[heavyRun]{Setting: setting{Rondo: "0.1.0+bbbb"}, Runs: []heavyRun{{Nodes: 3, Load: "1mib"}}}
+	assert.Equal(t, measured, mergeHeavyRuns(measured, saved))
+}
+
 func TestOnlyTheCurrentBuildFailsTheBenchmark(t *testing.T) {
 	r := results{HeavyWriter: &part[heavyRun]{Runs: []heavyRun{{Other: &trafficRun{FailedSmall: 1}}}}}
 	assert.False(t, r.hasFailedSmallRequests())

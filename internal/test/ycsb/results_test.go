@@ -114,7 +114,7 @@ func TestDistanceSection(t *testing.T) {
 	checkContains(t, distanceSection(distanceRuns()),
 		"| 2 ms | Transaction | – | – | – |\n",
 		"| 20 ms | Transaction | – | 150.0 / 170.0 | 35.5 / 43.0 |\n",
-		"Rondo 0.1.0+0123456789ab",
+		"at commit 0123456789ab",
 	)
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -32,12 +33,12 @@ func (r results) sections() []section {
 	var sections []section
 	if r.Throughput != nil {
 		sections = append(sections,
-			section{partThroughput, throughputTables(r.Throughput.Runs) + "\n" + r.Throughput.Setting.sentence()},
-			section{sectionCPU, cpuTable(r.Throughput.Runs)},
+			section{partThroughput, throughputTables(r.Throughput.Runs) + "\n" + r.Throughput.Setting.sentenceWithDuration()},
+			section{sectionCPU, cpuTable(r.Throughput.Runs) + "\n" + r.Throughput.Setting.machineSentence()},
 		)
 	}
 	if r.Latency != nil {
-		sections = append(sections, section{partLatency, latencyTable(r.Latency.Runs) + "\n" + r.Latency.Setting.sentence()})
+		sections = append(sections, section{partLatency, latencyTable(r.Latency.Runs) + "\n" + r.Latency.Setting.sentenceWithDuration()})
 	}
 	if r.Kill != nil {
 		sections = append(sections, section{partKill, killTable(r.Kill.Runs) + "\n" + r.Kill.Setting.sentence()})
@@ -49,13 +50,13 @@ func (r results) sections() []section {
 		sections = append(sections, section{partScaleOut, scaleOutSection(r.ScaleOut)})
 	}
 	if r.Large != nil {
-		sections = append(sections, section{partLarge, largeTable(r.Large.Runs) + "\n" + r.Large.Setting.sentence()})
+		sections = append(sections, section{partLarge, largeTable(r.Large.Runs) + "\n" + r.Large.Setting.sentenceWithDuration()})
 	}
 	if r.Tail != nil {
 		sections = append(sections, section{partTail, tailTable(r.Tail) + "\n" + r.Tail.Setting.sentence()})
 	}
 	if r.SmallCache != nil {
-		sections = append(sections, section{partSmallCache, largeTable(r.SmallCache.Runs) + "\n" + r.SmallCache.Setting.sentence()})
+		sections = append(sections, section{partSmallCache, largeTable(r.SmallCache.Runs) + "\n" + r.SmallCache.Setting.sentenceWithDuration()})
 	}
 	if r.Container != nil {
 		sections = append(sections, section{partContainer, containerTable(r.Container.Runs) + "\n" + r.Container.Setting.sentence()})
@@ -77,18 +78,29 @@ func (s setting) sentence() string {
 	if s.Rounds == 1 {
 		rounds = "One round"
 	}
-	versions := "Go " + strings.TrimPrefix(s.Go, "go")
-	if s.Etcd != "" {
-		versions += " and etcd " + s.Etcd
-	}
-	text := fmt.Sprintf("%s with %s records and %d threads.\nMeasured on %s, on %d cores, with %s.\n", rounds, formatCount(float64(s.Records)), s.Threads, s.Date, s.Cores, versions)
-	if s.WriteDuration != "" {
-		text += fmt.Sprintf("Workload A is a single run of %s.\n", s.WriteDuration)
-	}
+	text := fmt.Sprintf("%s with %s records and %d threads.\n%s", rounds, formatCount(float64(s.Records)), s.Threads, s.machineSentence())
 	if s.Pinned {
 		text += "The data files were pinned in the page cache.\n"
 	}
 	return text
+}
+
+// sentenceWithDuration is sentence for the parts that measure each workload for a fixed time.
+func (s setting) sentenceWithDuration() string {
+	if s.WriteDuration != "" {
+		return s.sentence() + fmt.Sprintf("Each run takes %s, or %s in workload A.\n", s.Duration, s.WriteDuration)
+	}
+	return s.sentence() + fmt.Sprintf("Each run takes %s.\n", s.Duration)
+}
+
+// machineSentence names the commit, the date and the machine. Every table has it.
+func (s setting) machineSentence() string {
+	_, commit, _ := strings.Cut(s.Rondo, "+")
+	versions := "Go " + strings.TrimPrefix(s.Go, "go")
+	if s.Etcd != "" {
+		versions += " and etcd " + s.Etcd
+	}
+	return fmt.Sprintf("Measured at commit %s on %s, on %d cores, with %s.\n", cmp.Or(commit, "(unknown)"), s.Date, s.Cores, versions)
 }
 
 // table builds a Markdown table.
