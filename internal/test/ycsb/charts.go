@@ -59,11 +59,11 @@ type legendEntry struct {
 	thumbnails []plot.Thumbnailer
 }
 
-// writeCharts writes the SVG files. The throughput chart prefers the small data set, which all systems run.
+// writeCharts writes the SVG files. The throughput chart is the README's, and always shows the large data set.
 func writeCharts(dir string, r results) error {
 	builders := map[string]func() (chart, error){}
-	if p := cmp.Or(r.Throughput, r.Large); p != nil {
-		builders[partThroughput] = func() (chart, error) { return throughputChart(p) }
+	if r.Large != nil {
+		builders[partThroughput] = func() (chart, error) { return throughputChart(r.Large) }
 	}
 	if r.ScaleOut != nil {
 		builders[partScaleOut] = func() (chart, error) { return scaleOutChart(r.ScaleOut.Runs) }

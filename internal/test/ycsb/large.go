@@ -15,6 +15,11 @@ import (
 )
 
 const (
+	// The part large is the README's chart, so its results are only saved from at least this many rounds,
+	// with runs of at least this length.
+	minChartRounds   = 3
+	minChartDuration = 10 * time.Second
+
 	// smallCache is the --cache of the part small-cache.
 	smallCache = "128MiB"
 
@@ -190,43 +195,36 @@ func (b *largeBenchmark) runClosedLoop(ctx context.Context, id runID, w workload
 	return r.measureClosedLoop(ctx, c, w, d)
 }
 
-// runReadRounds measures workloads that write nothing. Each round starts with another system.
-func (b *largeBenchmark) runReadRounds(ctx context.Context, workloads ...workload) (*part[throughputRun], error) {
-	p := &part[throughputRun]{Setting: b.setting}
+// runRounds adds the rounds of some workloads to a part. Each round starts with another system.
+func (b *largeBenchmark) runRounds(ctx context.Context, p *part[throughputRun], duration time.Duration, workloads ...workload) error {
 	p.Setting.Rounds = b.opts.largeRounds
 	for number := range b.opts.largeRounds {
 		for i := range largeSystems {
 			id := runID{System: largeSystems[(number+i)%len(largeSystems)], Round: number + 1}
 			for _, w := range workloads {
-				run, err := b.runClosedLoop(ctx, id, w, b.opts.duration)
+				run, err := b.runClosedLoop(ctx, id, w, duration)
 				if err != nil {
-					return nil, err
+					return err
 				}
 				p.add(run)
 			}
 		}
 	}
-	return p, nil
+	return nil
 }
 
-// measureDefaults measures throughput with default settings. Workload A has one long run instead of
-// rounds, because the median of short runs would leave out the compactions.
+// measureDefaults measures throughput with default settings. Workload A has longer runs, so that they
+// include compactions. It comes last, so that the reads do not pay for those.
 func (b *largeBenchmark) measureDefaults(ctx context.Context) (results, error) {
-	p, err := b.runReadRounds(ctx, workloadC, workloadUniform)
-	if err != nil {
+	p := &part[throughputRun]{Setting: b.setting}
+	p.Setting.WriteDuration = b.opts.writeDuration.String()
+	if err := b.runRounds(ctx, p, b.opts.duration, workloadC, workloadUniform); err != nil {
 		return results{}, err
 	}
-	p.Setting.WriteDuration = b.opts.writeDuration.String()
-	for _, system := range largeSystems {
-		run, err := b.runClosedLoop(ctx, runID{system, 1}, workloadA, b.opts.writeDuration)
-		if err != nil {
-			return results{}, err
-		}
-		p.add(run)
-		if system == systemEtcd {
-			b.etcdRate = run.OpsPerSecond
-		}
+	if err := b.runRounds(ctx, p, b.opts.writeDuration, workloadA); err != nil {
+		return results{}, err
 	}
+	b.etcdRate = medianThroughput(throughputRuns(p.Runs, systemEtcd, workloadA))
 	return results{Large: p}, nil
 }
 
@@ -296,7 +294,8 @@ func (b *largeBenchmark) measureSmallCache(ctx context.Context) (results, error)
 	if err := forEachBatch(ctx, workloadKeys, b.opts.largeRecords, b.rondo.readBatch); err != nil {
 		return results{}, fmt.Errorf("warm the caches: %w", err)
 	}
-	p, err := b.runReadRounds(ctx, workloadUniform)
+	p := &part[throughputRun]{Setting: b.setting}
+	err := b.runRounds(ctx, p, b.opts.duration, workloadUniform)
 	return results{SmallCache: p}, err
 }
 

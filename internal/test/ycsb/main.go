@@ -65,7 +65,7 @@ Examples:
   bin/ycsb -render
 
 Parts with -records, on new clusters in each round:
-  throughput     the load, and the workloads A to F
+  throughput     each of -workloads
   latency        workload A at each of -rates
   kill           workload A while a node is killed
 
@@ -278,7 +278,7 @@ func parseFlags(args []string) (options, error) {
 	}
 	parts := flags.String("parts", partThroughput+","+strings.Join(largeParts, ","), "what to measure")
 	systems := flags.String("systems", "rondo,linearizable,etcd", "systems to measure with -records; linearizable is Rondo with a linearizable bucket, http is Rondo without pipelining, and gateway is etcd's JSON gateway")
-	workloads := flags.String("workloads", "load,a,b,c,d,e,f", "workloads of the throughput part; uniform is C with uniform keys")
+	workloads := flags.String("workloads", "load,a,c", "workloads of the throughput part: load, a to f, and uniform, which is C with uniform keys")
 	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
 	events := flags.String("events", strings.Join(allEvents, ","), "events of the recovery part; the removal undoes the join, so they need each other")
 	loads := flags.String("loads", strings.Join(allLoads, ","), "client loads of the recovery part; half is half of the highest rate")
@@ -292,12 +292,12 @@ func parseFlags(args []string) (options, error) {
 	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records or in the scale-out part, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB in the small data set")
 	flags.IntVar(&opts.threads, "threads", 64, "client threads; in the scale-out part, for each node")
-	flags.DurationVar(&opts.duration, "duration", 3*time.Second, "how long to measure each workload and each rate")
+	flags.DurationVar(&opts.duration, "duration", minChartDuration, "how long to measure each workload and each rate")
 	flags.DurationVar(&opts.scaleDuration, "scale-duration", 10*time.Second, "how long to measure each workload in the scale-out part")
 	flags.DurationVar(&opts.distanceDuration, "distance-duration", 7*time.Second, "how long to measure each operation in the distance part")
 	flags.IntVar(&opts.largeRecords, "large-records", 600_000, "records of 1 KB in the large data set")
-	flags.IntVar(&opts.largeRounds, "large-rounds", 2, "how often reads of the large data set are measured")
-	flags.DurationVar(&opts.writeDuration, "write-duration", 25*time.Second, "how long to measure the throughput of workload A with the large data set")
+	flags.IntVar(&opts.largeRounds, "large-rounds", minChartRounds, "how often each system is measured with the large data set")
+	flags.DurationVar(&opts.writeDuration, "write-duration", 20*time.Second, "how long to measure the throughput of workload A with the large data set")
 	flags.DurationVar(&opts.tailDuration, "tail-duration", 5*time.Minute, "how long to measure each system in the tail part")
 	flags.BoolVar(&opts.pin, "pin", false, "lock the large data set in the page cache, for machines that evict unused pages; needs root")
 	flags.StringVar(&opts.rondoBinary, "rondo", "bin/rondo", "`path` of the Rondo binary")
@@ -401,6 +401,10 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 			errs = append(errs, fmt.Errorf("-%s needs %s among the -parts", f.Name, strings.Join(parts, " or ")))
 		}
 	})
+	isTooShort := opts.largeRounds < minChartRounds || min(opts.duration, opts.writeDuration) < minChartDuration
+	if opts.save && opts.selects(partLarge) && isTooShort {
+		errs = append(errs, fmt.Errorf("the README's chart needs at least %d rounds of %v; raise -large-rounds, -duration and -write-duration, or use -save=false", minChartRounds, minChartDuration))
+	}
 	if opts.profileDir != "" && len(opts.parts) > 1 {
 		errs = append(errs, errors.New("parts would overwrite each other's profiles, so -profiles needs a single one in -parts"))
 	}

@@ -15,6 +15,8 @@ func TestBadFlagsAreRefused(t *testing.T) {
 		"-parts kill -workloads a":   "-workloads needs throughput",
 		"-render -rounds 1":          "cannot be combined with -rounds",
 		"-save -profiles dir":        "cannot be combined with -save",
+		"-save -large-rounds 2":      "at least 3 rounds of 10s",
+		"-save -duration 3s":         "at least 3 rounds of 10s",
 		"-profiles dir":              "needs a single one",
 		"-parts large -records 1000": "-records needs throughput or latency or kill",
 		"-scale-duration 5s":         "-scale-duration needs scale-out",

@@ -72,7 +72,7 @@ type setting struct {
 	Threads int    `json:"threads"`
 	// Duration is how long each workload and each rate was measured.
 	Duration string `json:"duration"`
-	// WriteDuration is set if workload A had one run of this length instead of rounds.
+	// WriteDuration replaces Duration for workload A, if it is set.
 	WriteDuration string `json:"write_duration,omitempty"`
 	Pinned        bool   `json:"pinned,omitempty"` // by -pin
 }

@@ -164,7 +164,7 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 	assert.NotContains(t, page, "The coordinator")
 	chart, err := os.ReadFile(filepath.Join(docs, assetDir, "throughput.svg"))
 	require.NoError(t, err)
-	assert.Contains(t, string(chart), "1.2k", "the throughput with the small data set")
+	assert.Contains(t, string(chart), "8.0k", "the throughput with the large data set")
 }
 
 func TestPageHasAllMarkers(t *testing.T) {
