@@ -52,6 +52,9 @@ func withLoggedStore(t *testing.T, test func(t *testing.T, s *loggedStore)) {
 		s.Store = mustOpen(t, cfg)
 		defer time.Sleep(time.Minute) // goleveldb leaves a goroutine for a while
 		defer func() { mustClose(t, s.Store) }()
+		// If it is closed during a manual compaction, goleveldb sends on a closed channel and recovers.
+		// That is harmless, but the race detector reports it.
+		defer synctest.Wait()
 		test(t, s)
 	})
 }
