@@ -27,6 +27,7 @@ type fillRun struct {
 
 // measureBeyondMemory calls report after the load, and again after the copy.
 func measureBeyondMemory(ctx context.Context, opts options, s setting, report func(results) error) error {
+	s.Etcd = ""
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(opts.gigabytes)*timeoutPerGB)
 	defer cancel()
 	return withRondo(ctx, opts.rondoBinary, 1, func(c *rondoCluster) error {

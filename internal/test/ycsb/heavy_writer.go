@@ -48,6 +48,7 @@ type heavyRun struct {
 
 // measureHeavyWriter calls report after each load on each size of cluster.
 func measureHeavyWriter(ctx context.Context, opts options, s setting, report func(results) error) error {
+	s.Etcd = ""
 	for _, nodes := range opts.nodes {
 		for _, load := range opts.uploads {
 			run := heavyRun{Nodes: nodes, Load: load, Shared: opts.sharedBucket}
