@@ -71,7 +71,7 @@
 //	write_memory.go             limits the memory of writes that read large objects
 //	forward_messages.go         the encoding of forwarded writes and their results
 //	calls.go                    single messages to replicas
-//	receipt.go, errors.go       receipts and error messages
+//	receipt.go, *errors.go      receipts and error messages
 //	batch*.go                   many keys with one message per node
 //	list*.go                    listings, range queries and index queries
 //	bucket_names.go             the buckets that a read quorum of every partition holds

@@ -6,7 +6,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
-	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -157,39 +156,4 @@ func (r TxnRegisters) LogBusyKey(key ring.Key, waiters int) {
 // Origin returns the name and the region of this node, for receipts.
 func (r TxnRegisters) Origin(layout *ring.Layout) (name, region string) {
 	return r.c.nodeName(layout), r.c.localRegion(layout)
-}
-
-// maxFinishMemory limits the bytes of releases and slot writes in progress, like Config.Memory.
-const maxFinishMemory = 64 << 20
-
-// lane is the capacity that one kind of write uses. The writes that finish transactions share none with
-// other requests, which may all be waiting for them.
-type lane struct {
-	op       peer.Op // selects the workers on the node to which the write is forwarded
-	kind     *operationKind
-	memory   *budget.Budget
-	diskWork *budget.Budget
-}
-
-func (c *Coordinator) laneFor(options *WriteOptions) lane {
-	switch {
-	case options.finishesTxn:
-		return lane{peer.OpFinishTxn, &c.finishes, c.finishMemory, c.finishDiskWork}
-	case options.locksKey():
-		return lane{peer.OpLock, &c.locks, c.config.Memory, c.diskWork}
-	}
-	return lane{peer.OpCoordinate, &c.writes, c.config.Memory, c.diskWork}
-}
-
-func (o *WriteOptions) locksKey() bool { return o.step != nil && !o.step.Release }
-
-// beginsChange is false for the writes that only read a key through its leader, or finish a transaction.
-func (o *WriteOptions) beginsChange() bool { return !o.finishesTxn && (!o.barrier || o.locksKey()) }
-
-// replicaUse returns what a write of a value needs its replicas for.
-func (o *WriteOptions) replicaUse(value *request.Value) replica.Use {
-	if o.finishesTxn {
-		return replica.ForDelete // see storage.MayUseReserve
-	}
-	return replica.UseFor(value)
 }
