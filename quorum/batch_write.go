@@ -155,7 +155,7 @@ func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, 
 			out.size += len(updates[i].Object)
 		}
 		for i, w := range writes[:count] {
-			w.onLocalUpdateDone(ctx, &w.firstRound, updates[i].Object, updates[i].Err, out)
+			w.replicateUpdate(ctx, &w.firstRound, updates[i].Object, updates[i].Err, out)
 		}
 		out.flush()
 		writes = writes[count:]
@@ -177,7 +177,7 @@ func (c *Coordinator) countForStep(updates []storage.Write) int {
 
 // completeInBatch waits for the quorum of a batched write, and stores the result in item.
 func (w *write) completeInBatch(ctx context.Context, item *Write, putSingly func(*Write)) {
-	ack, e := w.awaitReplication(ctx, &w.firstRound)
+	ack, e := w.awaitQuorum(ctx, &w.firstRound)
 	if e != nil && e.Retry != request.NoRetry { // nothing was written
 		w.release()
 		putSingly(item)

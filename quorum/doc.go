@@ -11,7 +11,7 @@
 //
 // [Coordinator.Put] plans the write (put.go). A node that does not own the key forwards the write to
 // an owner (forward.go). A sloppy write that no owner accepts goes to a fallback replica
-// (ownerless.go). That node then coordinates it (write.go):
+// (ownerless.go). That node then coordinates it. write.updateAndReplicate in write.go shows the steps:
 //
 //  1. It creates the new version in an atomic update of its own store (package version).
 //  2. It sends the whole object to all other replicas, which merge it (write_fanout.go).
@@ -24,7 +24,7 @@
 //
 // # The read path
 //
-// Any node can coordinate [Coordinator.Get] (get.go, read_attempt.go):
+// Any node can coordinate [Coordinator.Get] (get.go). readAttempt.run in read_attempt.go shows the steps:
 //
 //  1. It asks the r fastest replicas: one for the object, and the others for its digest. It
 //     replaces a replica that fails, and hedges against one that is slow (quorum_call.go).

@@ -105,12 +105,8 @@ func (c *Coordinator) routeToFallback(ctx context.Context, p writePlan) (WriteRe
 // maxTimestampLead is how far a fallback replica may date a write ahead of its clock in an lww bucket.
 const maxTimestampLead = 10 * time.Second
 
-// updateStore applies fn to this node's replica of the key or, on a fallback replica, to its hint.
-func (w *write) updateStore(t *target, fn updateFunc) ([]byte, error) {
-	if w.role != roleFallback {
-		object, _, err := w.c.store.Update(w.key, fn)
-		return object, err
-	}
+// updateHint is updateStore on a fallback replica.
+func (w *write) updateHint(t *target, fn updateFunc) ([]byte, error) {
 	return w.c.store.UpdateHint(t.replicas[0], w.key, func(hinted vclock.Object, actor vclock.Actor, timestampFloor uint64) (vclock.Object, error) {
 		if t.bucket.LWW && timestampFloor > version.Nanos(w.c.config.Now().Add(maxTimestampLead)) {
 			e := request.Reject(api.CodeQuorumUnavailable, "no owner of the key is available, and the write could win against later ones, because the cluster time was once ahead of the clock of %s: nothing was written", w.c.nodeName(t.layout))

@@ -86,3 +86,10 @@ func (w *write) diskStalledError(outcome api.Outcome, cause error, consequence s
 	e.Replicas = failed
 	return e
 }
+
+// diskQueueFullError returns the error of a write whose local update could not be queued.
+func (w *write) diskQueueFullError() *request.Error {
+	e := request.LimitError(w.lane().diskWork.Refusal())
+	e.Retry = request.RetryOnOtherOwner
+	return e
+}

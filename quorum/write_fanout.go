@@ -94,26 +94,6 @@ type roundResult struct {
 	replicaHadMore bool // see fanOut
 }
 
-// updateAndReplicate performs one round: it updates the local store with fn, sends the result to
-// the other replicas, and waits for a quorum. f must be zero.
-func (w *write) updateAndReplicate(ctx context.Context, f *fanOut, fn updateFunc) (roundResult, *request.Error) {
-	guarded, e := w.beginUpdate(f, fn)
-	if e != nil {
-		return roundResult{}, e
-	}
-	started := w.c.startDiskWorkWithin(w.lane().diskWork, len(w.version.Value.Bytes), func() {
-		object, err := w.updateStore(f.target, guarded)
-		w.onLocalUpdateDone(ctx, f, object, err, nil)
-	})
-	if !started {
-		f.cohort.Leave()
-		e := request.LimitError(w.lane().diskWork.Refusal())
-		e.Retry = request.RetryOnOtherOwner
-		return roundResult{}, e
-	}
-	return w.awaitReplication(ctx, f)
-}
-
 // initFanOut initializes a zero fanOut for the current target.
 func (w *write) initFanOut(f *fanOut) {
 	t := w.target
@@ -155,9 +135,9 @@ func (w *write) beginUpdate(f *fanOut, fn updateFunc) (updateFunc, *request.Erro
 	}, nil
 }
 
-// onLocalUpdateDone runs on the store's goroutine with the result of the update. It leaves the
+// replicateUpdate runs on the store's goroutine with the result of the update. It leaves the
 // gate, and sends the object or reports the error. In a batch, the messages are collected in out.
-func (w *write) onLocalUpdateDone(ctx context.Context, f *fanOut, object []byte, err error, out *writeBatcher) {
+func (w *write) replicateUpdate(ctx context.Context, f *fanOut, object []byte, err error, out *writeBatcher) {
 	// The store may have failed without calling the updateFunc.
 	if !f.storeStarted && !f.state.CompareAndSwap(stateQueued, stateWriting) {
 		return // the request has canceled the round, and has left the write gate
@@ -180,10 +160,10 @@ func (w *write) resend(ctx context.Context, object []byte) *fanOut {
 	return f
 }
 
-// awaitReplication waits until a quorum holds the object of a round. If the replicas have a newer
+// awaitQuorum waits until a quorum holds the object of a round. If the replicas have a newer
 // ring, it sends the same object to the replicas under that ring. That is safe, because merging is
 // idempotent.
-func (w *write) awaitReplication(ctx context.Context, f *fanOut) (roundResult, *request.Error) {
+func (w *write) awaitQuorum(ctx context.Context, f *fanOut) (roundResult, *request.Error) {
 	var localErr *request.Error
 	isRetry := false
 	w.c.retryUnderNewRing(ctx, func() ringConflict {

@@ -21,28 +21,11 @@ func (siblingsProtocol) check(value request.Value, options WriteOptions) *reques
 }
 
 func (siblingsProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *request.Error) {
-	if mayReplaceExpiredValue(&w.version.Value, &w.options) {
-		base, e := w.readBase(ctx)
-		if e != nil {
-			e.Outcome = api.NotApplied
-			return WriteResult{}, e
-		}
-		w.version.Base = base
+	missed, e := w.readFirstIfNeeded(ctx) // only restores and recovering coordinators
+	if e != nil {
+		e.Outcome = api.NotApplied
+		return WriteResult{}, e
 	}
-
-	var missed vclock.Object // versions to replace that the local store may lack
-	if w.mustReadFirst() {
-		if e := w.reserveReplaced(ctx); e != nil {
-			return WriteResult{}, e
-		}
-		var e *request.Error
-		missed, e = w.readExisting(ctx)
-		if e != nil {
-			e.Outcome = api.NotApplied
-			return WriteResult{}, e
-		}
-	}
-
 	ack, e := w.updateAndReplicate(ctx, &w.firstRound, w.createVersionAfterMerging(missed))
 	if e != nil {
 		return WriteResult{}, e
@@ -55,6 +38,26 @@ type lastWriteWinsProtocol struct{ siblingsProtocol }
 
 func (lastWriteWinsProtocol) check(value request.Value, options WriteOptions) *request.Error {
 	return cmp.Or(rejectPatch(&value), rejectSiblings(&value), rejectLinearizableOptions(&options))
+}
+
+// readFirstIfNeeded performs the reads that a few writes need before their first round. It returns the
+// versions to replace that the local store may lack.
+func (w *write) readFirstIfNeeded(ctx context.Context) (vclock.Object, *request.Error) {
+	if mayReplaceExpiredValue(&w.version.Value, &w.options) {
+		base, e := w.readBase(ctx)
+		if e != nil {
+			return vclock.Object{}, e
+		}
+		w.version.Base = base
+	}
+
+	if !w.mustReadFirst() {
+		return vclock.Object{}, nil
+	}
+	if e := w.reserveReplaced(ctx); e != nil {
+		return vclock.Object{}, e
+	}
+	return w.readExisting(ctx)
 }
 
 // mayReplaceExpiredValue reports whether a write restores a key that had versions, but no value, when it
@@ -144,7 +147,7 @@ func (w *write) tryReplaceMissedVersions(ctx context.Context, written vclock.Obj
 	default:
 		// This node is no longer a replica. It cannot create a version, but it can still send the
 		// owners the object without the older ones.
-		ack, e = w.awaitReplication(ctx, w.resend(ctx, vclock.AppendObject(nil, remaining)))
+		ack, e = w.awaitQuorum(ctx, w.resend(ctx, vclock.AppendObject(nil, remaining)))
 	}
 	if e != nil {
 		return e
