@@ -28,7 +28,7 @@ func (w *write) reserveReplaced(ctx context.Context) *request.Error {
 		return nil
 	}
 
-	// A write that starts too late would time out, and open the circuit breakers of healthy replicas.
+	// A write that starts too late would time out with an unknown outcome. One that gives up here is not applied.
 	ctx, cancel := withHalfDeadline(ctx)
 	defer cancel()
 	copies := len(w.target.replicas) + 1 // the store reads the object again to update it
