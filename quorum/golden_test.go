@@ -49,12 +49,12 @@ func TestGoldenSamples(t *testing.T) {
 			options: WriteOptions{W: request.LocalQuorum, DW: request.EachQuorum, Sloppy: No, ReturnValue: true},
 		}),
 		golden.Wire("delete", forwardedWrite{key: key, value: request.Value{Delete: true, Bytes: empty}, options: WriteOptions{W: request.Quorum, DW: 1}}),
-		golden.Wire("barrier", forwardedWrite{key: key, value: request.Value{Bytes: empty}, options: WriteOptions{barrier: true}}),
+		golden.Wire("barrier", forwardedWrite{key: key, value: request.Value{Bytes: empty}, options: WriteOptions{register: registerOptions{barrier: true}}}),
 		golden.Wire("release", forwardedWrite{key: key, value: request.Value{Bytes: empty}, options: WriteOptions{
-			barrier: true, user: "u", finishesTxn: true, step: &register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}, Release: true},
+			user: "u", register: registerOptions{barrier: true, finishesTxn: true, step: &register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}, Release: true}},
 		}}),
 		golden.Wire("lock", forwardedWrite{key: key, value: request.Value{Bytes: empty}, maxWait: 3, options: WriteOptions{
-			barrier: true, leaseID: 1, maxLockedSize: 2, step: &register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}},
+			register: registerOptions{barrier: true, leaseID: 1, maxLockedSize: 2, step: &register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}}},
 		}}),
 		golden.Wire("lease update", leaseUpdate{renewed: []leaseID{1}, ended: []leaseID{3}}),
 		golden.Wire("lease status", leaseStatus{queued: []leaseID{1}, revoked: []leaseID{3}}),

@@ -42,9 +42,9 @@ const (
 // other owners to take over.
 func (l *Linearizable) routeToLeader(ctx context.Context, p *writePlan) (WriteResult, *request.Error) {
 	t := p.target
-	f := forwarding{c: l.c, plan: *p, idempotent: p.options.barrier || p.options.ID != register.ID{}}
-	if p.options.waitUntil.IsZero() {
-		f.plan.options.waitUntil = WaitLimit(ctx, deadline.ToLocal(p.options.StartBy, l.c.config.Now))
+	f := forwarding{c: l.c, plan: *p, idempotent: p.options.register.barrier || p.options.ID != register.ID{}}
+	if p.options.register.waitUntil.IsZero() {
+		f.plan.options.register.waitUntil = WaitLimit(ctx, deadline.ToLocal(p.options.StartBy, l.c.config.Now))
 	}
 	defer func() {
 		if f.ownLease != nil {
@@ -102,7 +102,7 @@ func (l *Linearizable) routeToLeader(ctx context.Context, p *writePlan) (WriteRe
 // let its lease expire. A transaction instead starts a new attempt.
 func (f *forwarding) hasLostItsPlace(ctx context.Context, response *forwardResponse) bool {
 	wasDropped := response.isFinal() && isKeyBusy(response.failure) && response.failure.Outcome == api.NotApplied
-	return wasDropped && f.ownLease != nil && ctx.Err() == nil && time.Now().Before(f.plan.options.waitUntil)
+	return wasDropped && f.ownLease != nil && ctx.Err() == nil && time.Now().Before(f.plan.options.register.waitUntil)
 }
 
 // askToLead asks the owner with the given index, which may be this node, to coordinate the write.
@@ -111,20 +111,20 @@ func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole 
 	t := f.plan.target
 	owner := t.replicas[index]
 	options := &f.plan.options
-	if options.lease == nil && index != t.self {
+	if options.register.lease == nil && index != t.self {
 		f.ownLease = c.linearizable.newLease(randomLeaseID())
-		options.lease = f.ownLease
+		options.register.lease = f.ownLease
 	}
-	if options.lease != nil {
-		options.leaseID = options.lease.id
-		if !options.lease.beginRequest(owner) {
+	if options.register.lease != nil {
+		options.register.leaseID = options.register.lease.id
+		if !options.register.lease.beginRequest(owner) {
 			return f.recordResponse(newForwardResponse(WriteResult{}, request.ContentionError(t.key)))
 		}
 	}
 
 	if index == t.self {
-		if options.lease != nil {
-			defer options.lease.recordResponse(owner)
+		if options.register.lease != nil {
+			defer options.register.lease.recordResponse(owner)
 		}
 		local := f.plan
 		local.role = worstAllowedRole
@@ -134,7 +134,7 @@ func (f *forwarding) askToLead(ctx context.Context, index int, worstAllowedRole 
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	lease := options.lease
+	lease := options.register.lease
 	mayFailOver := f.idempotent
 	sentAt := time.Now()
 	slow := time.AfterFunc(slowLeaderDelay, func() {

@@ -58,7 +58,7 @@ func (l *Linearizable) LockWaiters() int { return int(l.lockQueues.waiters.Load(
 func (p *proposer) proposeWhenUnlocked(ctx context.Context) (api.Receipt, *request.Error) {
 	queues := p.c.linearizable.lockQueues
 	hasTurn := p.options.Turn != 0 && queues.activeTurn(p.key) == p.options.Turn
-	if hasTurn || !p.options.competesForKey() || queues.countWriters(p.key) == 0 {
+	if hasTurn || !p.options.register.competesForKey() || queues.countWriters(p.key) == 0 {
 		receipt, e := p.tryPropose(ctx)
 		if !isKeyBusy(e) {
 			return receipt, e
@@ -68,14 +68,14 @@ func (p *proposer) proposeWhenUnlocked(ctx context.Context) (api.Receipt, *reque
 }
 
 // competesForKey is false for reads, and for releases and the barrier that ends a turn.
-func (o *WriteOptions) competesForKey() bool { return !o.barrier || o.locksKey() || o.beginsTurn }
+func (o *registerOptions) competesForKey() bool { return !o.barrier || o.locksKey() || o.beginsTurn }
 
 func isKeyBusy(e *request.Error) bool { return e != nil && e.Code == api.CodeContention }
 
 // tryPropose performs one Paxos round, and passes its result to the reads that were waiting.
 func (p *proposer) tryPropose(ctx context.Context) (api.Receipt, *request.Error) {
-	if p.options.locksKey() {
-		step := *p.options.step
+	if p.options.register.locksKey() {
+		step := *p.options.register.step
 		p.c.linearizable.lockClock.observe(step.Lock.Began)
 		step.Lock.Since = p.c.linearizable.lockClock.now()
 		p.version.Step = &step
@@ -102,7 +102,7 @@ func (p *proposer) tryPropose(ctx context.Context) (api.Receipt, *request.Error)
 // this is where the key passes from one request to the next.
 func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 	queues := p.c.linearizable.lockQueues
-	if p.options.competesForKey() && !p.mayTakeKey() {
+	if p.options.register.competesForKey() && !p.mayTakeKey() {
 		return vclock.Object{}, request.ContentionError(p.key)
 	}
 	object, err := p.createVersion(stored, timestampFloor)
@@ -111,7 +111,7 @@ func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (
 	}
 
 	switch {
-	case p.options.beginsTurn:
+	case p.options.register.beginsTurn:
 		queues.beginTurn(p.key, p.options.Turn)
 	case p.options.Turn != 0:
 		queues.endTurn(p.key, p.options.Turn)
@@ -135,14 +135,14 @@ func (p *proposer) mayTakeKey() bool {
 	if turn := p.c.linearizable.lockQueues.activeTurn(p.key); turn != 0 && turn != p.options.Turn {
 		return false
 	}
-	keepsKey := p.options.locksKey() || p.options.beginsTurn
+	keepsKey := p.options.register.locksKey() || p.options.register.beginsTurn
 	return !keepsKey || !p.isAbandoned()
 }
 
 // isAbandoned reports whether the node that sent the request has given it up, or has gone silent. A request
 // that has not waited, or has no lease, counts as wanted.
 func (p *proposer) isAbandoned() bool {
-	return p.c.linearizable.grantedLeases.hasLapsed(p.options.leaseID, 0)
+	return p.c.linearizable.grantedLeases.hasLapsed(p.options.register.leaseID, 0)
 }
 
 // waitAndPropose joins the queue of the key, and proposes once the write is first and the key is free.
@@ -154,7 +154,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 		return api.Receipt{}, e
 	}
 	defer c.linearizable.lockQueues.leave(waiter)
-	detach := c.linearizable.grantedLeases.attach(p.options.leaseID, waiter)
+	detach := c.linearizable.grantedLeases.attach(p.options.register.leaseID, waiter)
 	defer detach()
 	p.waiter = waiter
 	c.config.Observer.Event(EventLockWait, 1)
@@ -173,7 +173,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 		if answer := waiter.answer.Load(); answer != nil {
 			return p.adoptAnswer(answer)
 		}
-		timeLeft := time.Until(p.options.waitUntil)
+		timeLeft := time.Until(p.options.register.waitUntil)
 		if timeLeft <= 0 {
 			c.linearizable.logBusyKey(p.key, c.linearizable.lockQueues.countWriters(p.key))
 			break
@@ -214,11 +214,11 @@ func (p *proposer) newLockWaiter(ctx context.Context) *lockWaiter {
 		key:    p.key,
 		user:   request.UserOf(ctx),
 		size:   len(p.version.Value.Bytes),
-		isRead: !p.options.competesForKey(), // a release never waits
+		isRead: !p.options.register.competesForKey(), // a release never waits
 		wake:   pacing.NewSignal(),
 	}
-	if p.options.locksKey() {
-		waiter.priority = p.options.step.Lock
+	if p.options.register.locksKey() {
+		waiter.priority = p.options.register.step.Lock
 		p.c.linearizable.lockClock.observe(waiter.priority.Began)
 	} else {
 		waiter.priority.Began = p.c.linearizable.lockClock.now()

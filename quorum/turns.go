@@ -31,7 +31,7 @@ func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, 
 	var result ReadResult
 	ticket := c.admission.newTicket(ctx, Write{Key: key})
 	err := c.serveClientWrite(ctx, &c.reads, ticket, func(ctx context.Context) (e *request.Error) {
-		result, e = c.linearizable.readWithBarrier(ctx, key, WriteOptions{Turn: turn, beginsTurn: true})
+		result, e = c.linearizable.readWithBarrier(ctx, key, WriteOptions{Turn: turn, register: registerOptions{beginsTurn: true}})
 		return e
 	})
 	if err != nil {

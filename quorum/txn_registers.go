@@ -50,14 +50,14 @@ type LockOptions struct {
 // Lock locks a key, and returns its register. While other requests hold the key, it waits, and finally fails
 // with api.CodeContention. After any error, the key may still become locked.
 func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock, options LockOptions) (vclock.Object, *request.Error) {
-	result, e := r.put(ctx, key, request.Value{}, WriteOptions{
+	locking := registerOptions{
 		barrier:       true,
-		ReturnValue:   true,
 		step:          &register.Step{Lock: lock},
 		maxLockedSize: options.MaxSize,
 		waitUntil:     options.WaitUntil,
 		lease:         options.Lease,
-	})
+	}
+	result, e := r.put(ctx, key, request.Value{}, WriteOptions{ReturnValue: true, register: locking})
 	if e != nil {
 		return vclock.Object{}, e
 	}
@@ -73,14 +73,14 @@ func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock
 // nil. It never waits for other transactions.
 func (r TxnRegisters) Release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error {
 	step := &register.Step{Lock: register.Lock{Txn: id}, Release: true, Write: write}
-	_, e := r.put(ctx, key, request.Value{}, WriteOptions{barrier: true, step: step, finishesTxn: true})
+	_, e := r.put(ctx, key, request.Value{}, WriteOptions{register: registerOptions{barrier: true, step: step, finishesTxn: true}})
 	return e
 }
 
 // SwapSlot writes a slot if it has the given revision, or has no value if that is 0, and returns the new
 // revision. startBy is as in WriteOptions.
 func (r TxnRegisters) SwapSlot(ctx context.Context, key ring.Key, revision uint64, value request.Value, startBy time.Time) (uint64, *request.Error) {
-	options := WriteOptions{EmptyContext: true, StartBy: startBy, finishesTxn: true}
+	options := WriteOptions{EmptyContext: true, StartBy: startBy, register: registerOptions{finishesTxn: true}}
 	if revision != 0 {
 		options.EmptyContext = false
 		options.Context = new(vclock.RevisionContext(revision))

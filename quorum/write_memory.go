@@ -20,7 +20,7 @@ const (
 // reserveReplaced waits until there is memory to read the key from all replicas, judging by the local one.
 // The write must not wait for another write until it has called releaseReplaced.
 func (w *write) reserveReplaced(ctx context.Context) *request.Error {
-	if w.replacedBytes > 0 || w.options.finishesTxn { // the latter must not queue behind clients; see lane
+	if w.replacedBytes > 0 || w.options.register.finishesTxn { // the latter must not queue behind clients; see lane
 		return nil
 	}
 	size := w.storedSize(ctx)
