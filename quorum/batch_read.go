@@ -236,7 +236,7 @@ func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead)
 // reserveNextRound reports whether the attempts that a round has left should go on together, and
 // charges their objects to memory. Reads for writes do not, because their writes are then performed singly.
 func reserveNextRound(attempts []*batchedRead, memory *budget.Share) bool {
-	if len(attempts) <= maxSingleReads || attempts[0].options.forWrite {
+	if len(attempts) <= maxSingleReads || attempts[0].options.purpose.isBaseRead() {
 		return false
 	}
 	var bytes int64
@@ -272,7 +272,7 @@ func (c *Coordinator) repairBatchedReads(ctx context.Context, attempts []*batche
 
 // needsRepair reports whether the replicas that have responded differ, or have yet to sync the object.
 func (a *batchedRead) needsRepair() bool {
-	needsSync := a.dirty != 0 && !a.options.forWrite
+	needsSync := a.dirty != 0 && !a.options.purpose.isBaseRead()
 	return needsSync || !a.tally.ReplicasAgree()
 }
 

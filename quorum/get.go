@@ -21,7 +21,7 @@ import (
 // Errors are of type *request.Error. The caller must not modify the object's values, which may be
 // shared with the store.
 func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions) (result ReadResult, err error) {
-	options.sampled = true
+	options.purpose = sampledRead
 	err = c.serveClientOperation(ctx, &c.reads, func(ctx context.Context) (e *request.Error) {
 		result, e = c.get(ctx, key, options)
 		return e
@@ -55,7 +55,7 @@ func (c *Coordinator) get(ctx context.Context, key ring.Key, options ReadOptions
 		c:              c,
 		key:            key,
 		options:        options,
-		askAll:         options.everyOwner,
+		askAll:         options.purpose == everyOwnerRead,
 		sessionBackoff: pacing.Backoff{Initial: 10 * time.Millisecond, Max: 200 * time.Millisecond},
 	}
 	c.retryUnderNewRing(ctx, func() (conflict ringConflict) {
@@ -141,13 +141,13 @@ func (r *read) newAttempt(t *target) readAttempt {
 		a.options.Session = nil // a linearizable read is never behind a session
 	}
 	a.askAll = r.askAll
-	a.repairsItself = r.askAll || r.options.forWrite || a.included != 0
+	a.repairsItself = r.askAll || r.options.purpose.isBaseRead() || a.included != 0
 	a.fetched = r.fetched
 	a.noHintsForKey = r.noHintsUnder == t.layout
 
 	// Replicas that do not count for the level are in other regions. They are asked only for versions
 	// that the session has seen, or if every owner is wanted.
-	wantsEveryRegion := r.options.everyOwner && r.options.R != request.LocalQuorum
+	wantsEveryRegion := r.options.purpose == everyOwnerRead && r.options.R != request.LocalQuorum
 	if r.fetched != nil || wantsEveryRegion {
 		a.candidates = t.allReplicas()
 	}

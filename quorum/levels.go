@@ -198,10 +198,10 @@ func (t *target) checkDurability(dw, w request.Level, acked tally.Quorum) *reque
 // that is fewer.
 func (t *target) readBeforeWriteOptions(options *WriteOptions) ReadOptions {
 	read := ReadOptions{
-		R:              t.majorityLevel(options),
-		Sloppy:         options.Sloppy,
-		region:         t.region,
-		inWriteRegions: true,
+		R:       t.majorityLevel(options),
+		Sloppy:  options.Sloppy,
+		region:  t.region,
+		purpose: blindWriteRead,
 	}
 	if w := t.need.Owners.Need; w < t.countedOwners().Majority() {
 		read.R = request.Level(w)

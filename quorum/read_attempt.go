@@ -89,7 +89,7 @@ func (a *readAttempt) run(ctx context.Context) (ReadResult, *request.Error) {
 		if e := a.awaitQuorum(ctx); e != nil || a.digestMismatch {
 			return ReadResult{}, e
 		}
-		if a.options.everyOwner {
+		if a.options.purpose == everyOwnerRead {
 			a.awaitEveryOwner(ctx)
 		}
 		if a.missingIncluded() != 0 {
@@ -363,13 +363,13 @@ func (a *readAttempt) recordReply(reply readReply) {
 	a.tally.RecordObject(i, reply.Digest, object, reply.StableTimestamp)
 }
 
-// resultForWrite returns the result of a read with ReadOptions.forWrite.
+// resultForWrite returns the result of a baseRead.
 func (a *readAttempt) resultForWrite(merged vclock.Object) ReadResult {
 	result := ReadResult{Object: merged}
 	for i := range a.results {
 		result.latestTime = max(result.latestTime, a.results[i].clock)
 	}
-	if !a.options.everyOwner {
+	if a.options.purpose != everyOwnerRead {
 		return result
 	}
 

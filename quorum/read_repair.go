@@ -132,7 +132,7 @@ func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRep
 // every later read with r > n/2 sees it too. If a write in progress has not reached their disks
 // yet, they sync it first, so that a power loss cannot undo what was read.
 func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object) (ReadResult, *request.Error) {
-	if a.options.forWrite {
+	if a.options.purpose.isBaseRead() {
 		return a.resultForWrite(merged), nil
 	}
 	observer := a.c.config.Observer

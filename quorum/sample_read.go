@@ -58,7 +58,7 @@ func (a *readAttempt) sampleRead(first *firstReplies, result vclock.Object) {
 	t := &a.target
 	// A session protects a read from staleness, and fallback replicas are not owners.
 	exempt := a.linearizable || a.options.Session != nil || a.tally.Fallbacks != 0 || t.ownerCount < 2
-	if !a.options.sampled || a.c.config.Samples == nil || exempt {
+	if a.options.purpose != sampledRead || a.c.config.Samples == nil || exempt {
 		return
 	}
 

@@ -147,7 +147,7 @@ func BenchmarkSampling(b *testing.B) {
 			benchmark(b, func(c *Coordinator, ctx context.Context, key ring.Key) error {
 				if attempt == nil {
 					c.config.Samples = new(staleness.Recorder)
-					options := ReadOptions{R: level, sampled: true}
+					options := ReadOptions{R: level, purpose: sampledRead}
 					target, e := c.readTarget(key, options)
 					if e != nil {
 						return e

@@ -153,7 +153,7 @@ func (c *Coordinator) readTarget(key ring.Key, options ReadOptions) (target, *re
 
 	t.restrictToReadable(c.self)
 	t.sloppy = options.Sloppy.Or(t.bucket.Sloppy)
-	t.absenceNeedsOwner = t.sloppy && (options.replicaUse() == replica.ForRead || options.checksExistence)
+	t.absenceNeedsOwner = t.sloppy && (options.replicaUse() == replica.ForRead || options.purpose == existingBaseRead)
 	t.region = cmp.Or(options.region, t.region)
 	if t.bucket.Linearizable {
 		if e := checkLinearizableRead(&t, &options); e != nil {

@@ -25,7 +25,7 @@ const (
 	confirmExpiryAfter = 16
 	confirmExpiryBytes = 1 << 20
 
-	// everyOwnerTimeout is how long a read with ReadOptions.everyOwner waits for the owners beyond
+	// everyOwnerTimeout is how long an everyOwnerRead waits for the owners beyond
 	// its quorum.
 	everyOwnerTimeout = 100 * time.Millisecond
 )
@@ -69,8 +69,10 @@ func baseReadOptions(t *target, value *request.Value, options *WriteOptions) Rea
 	if !value.RestoresIfMissing() { // its context is that of a tombstone, which may be garbage collected by now
 		read.Session = options.Context
 	}
-	read.forWrite = true
-	read.checksExistence = options.MustExist
+	read.purpose = baseRead
+	if options.MustExist {
+		read.purpose = existingBaseRead
+	}
 	return read
 }
 
@@ -92,7 +94,7 @@ func (w *write) readBase(ctx context.Context) (version.ReadBase, *request.Error)
 
 	options.R = w.target.majorityLevel(&w.options)
 	options.Sloppy = No
-	options.everyOwner = true
+	options.purpose = everyOwnerRead
 	if !w.version.ReplacesDocument() && w.c.isExpiredByAnyClock(current) {
 		return w.readExpiredDocument(ctx, options, current.Object)
 	}
