@@ -47,7 +47,7 @@ type searchSource struct {
 	buildDeadline time.Time
 
 	// nodeCosts caches the expected latency of the usable nodes while costsPlan is being built.
-	nodeCosts map[ring.NodeID]float64
+	nodeCosts map[ring.NodeID]replicaCost
 	costsPlan *scanPlan
 }
 
@@ -130,33 +130,29 @@ func (s *searchSource) rankByFewestNodes(dst []int, t *target, plan *scanPlan) [
 		s.costsPlan = plan
 	}
 
-	var costs [tally.MaxReplicas]float64
+	var costs [tally.MaxReplicas]replicaCost
 	for i, node := range t.replicas {
 		cost, usable := s.nodeCosts[node]
 		if !usable || node == s.c.self && s.c.store.CheckUse(t.replicaGroup(), replica.ForRead) != nil {
 			continue
 		}
 		if len(plan.partitions[node]) > 0 {
-			cost = -1 // below any estimate
+			cost = replicaCost{latency: -1} // below any estimate
 		}
 		costs[i] = cost
 		dst = append(dst, i)
 	}
-	slices.SortStableFunc(dst, func(a, b int) int { return cmp.Compare(costs[a], costs[b]) })
+	slices.SortStableFunc(dst, func(a, b int) int { return costs[a].compare(costs[b]) })
 	return dst
 }
 
-// estimateNodeCosts returns the expected latency of each node that can be asked now.
-func (s *searchSource) estimateNodeCosts(plan *scanPlan) map[ring.NodeID]float64 {
-	costs := map[ring.NodeID]float64{}
+// estimateNodeCosts returns the cost of each node that can be asked now.
+func (s *searchSource) estimateNodeCosts(plan *scanPlan) map[ring.NodeID]replicaCost {
+	costs := map[ring.NodeID]replicaCost{}
 	self, _ := plan.layout.Member(s.c.self)
 	for _, member := range plan.layout.AllMembers() {
-		if member.ID == s.c.self {
-			costs[member.ID] = s.c.health.Of(member.ID).LocalReadCost(plan.now)
-			continue
-		}
-		if cost, usable := s.c.estimateCost(plan.layout, self, member.ID, plan.now, "list"); usable {
-			costs[member.ID] = cost
+		if member.ID == s.c.self || s.c.checkReachable(member.ID, plan.now) == nil {
+			costs[member.ID] = s.c.estimateCost(plan.layout, self, member.ID, plan.now, "list")
 		}
 	}
 	return costs

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -179,70 +180,80 @@ func (r *ranking) firstUsable(among tally.Set) int {
 	return -1
 }
 
-// Penalties that are added to the estimated latency of a request, in nanoseconds.
-const (
-	// Latency estimates decay, so that slow nodes are tried again. Another region always stays slow.
-	otherRegionPenalty = float64(100 * time.Millisecond)
+// otherRegionPenalty is added to the latency of a node in another region. Latency estimates decay, so that
+// slow nodes are tried again, but another region always stays slow.
+const otherRegionPenalty = 100 * time.Millisecond
 
-	// In the joint phase of a ring change, a node that counts in only one of the two quorums comes
-	// after those that count in both.
-	singleQuorumPenalty = 1e15
+// replicaCost says how reluctant a coordinator is to ask a replica. Each field outweighs all later ones.
+type replicaCost struct {
+	unusable  bool // see checkUsable
+	lossyLink bool // see Config.LosesLargePackets
 
-	lossyLinkPenalty = 1e16 // see Config.LosesLargePackets
-	unusablePenalty  = 1e18
-)
+	// inOneQuorum means that the replica counts in only one of the two quorums of a ring change's joint phase.
+	inOneQuorum bool
 
-// estimateCost returns the expected latency of a request to another node, in nanoseconds, and
-// whether the node can be asked now. op is the name of a peer.Op. me is this node as a member, or
-// zero.
+	latency float64 // expected, in nanoseconds
+}
+
+// compare is negative if a is to be asked before b, and zero if neither is preferred.
+func (a replicaCost) compare(b replicaCost) int {
+	return cmp.Or(
+		falseFirst(a.unusable, b.unusable),
+		falseFirst(a.lossyLink, b.lossyLink),
+		falseFirst(a.inOneQuorum, b.inOneQuorum),
+		cmp.Compare(a.latency, b.latency),
+	)
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
+}
+
+// estimateCost returns the part of a request's cost that depends only on the node, and not on the key. op is
+// the name of a peer.Op. me is this node as a member, or zero.
 //
 // Traffic between zones costs money and spreads failures, so a node in another zone counts as twice
 // as slow, plus a millisecond.
-func (c *Coordinator) estimateCost(layout *ring.Layout, me ring.Member, id ring.NodeID, now time.Time, op string) (cost float64, usable bool) {
-	cost, usable = c.health.Of(id).Cost(now, op)
+func (c *Coordinator) estimateCost(layout *ring.Layout, me ring.Member, id ring.NodeID, now time.Time, op string) replicaCost {
+	if id == c.self {
+		return replicaCost{latency: c.health.Of(id).LocalReadCost(now)}
+	}
+	latency := c.health.Of(id).Cost(now, op)
 	if member, ok := layout.Member(id); ok {
 		switch {
 		case len(layout.Regions()) > 1 && member.Region != c.localRegion(layout):
-			cost += otherRegionPenalty
+			latency += float64(otherRegionPenalty)
 		case me.ID != "" && member.Zone != me.Zone:
-			cost = 2*cost + float64(time.Millisecond)
+			latency = 2*latency + float64(time.Millisecond)
 		}
 	}
-	if c.config.LosesLargePackets(id) {
-		cost += lossyLinkPenalty
-	}
-	return cost, usable && c.config.Membership.Alive(id) && !c.config.CannotConnect(id)
+	return replicaCost{lossyLink: c.config.LosesLargePackets(id), latency: latency}
 }
 
 // rankReplicas orders the replicas of a target by their expected latency for an op, like Cassandra's
 // dynamic snitch.
 func (c *Coordinator) rankReplicas(t *target, now time.Time, op string) (r ranking) {
-	var costs [tally.MaxReplicas]float64 // parallel to r.order
+	var costs [tally.MaxReplicas]replicaCost // parallel to r.order
 	me, _ := t.layout.Member(c.self)
 	joint := t.pending != 0 && t.layout.Phase() == ring.Joint
 	for i, id := range t.replicas {
-		var cost float64
-		var usable bool
-		if id == c.self {
-			cost = c.health.Of(id).LocalReadCost(now)
-			usable = c.store.CheckUse(t.replicaGroup(), replica.ForRead) == nil
-		} else {
-			cost, usable = c.estimateCost(t.layout, me, id, now, op)
-		}
-
-		if joint && (i >= t.ownerCount || !t.pending.Has(i)) {
-			cost += singleQuorumPenalty
-		}
-		if usable {
+		cost := c.estimateCost(t.layout, me, id, now, op)
+		cost.inOneQuorum = joint && (i >= t.ownerCount || !t.pending.Has(i))
+		cost.unusable = c.checkUsable(t, id, now, replica.ForRead) != nil
+		if !cost.unusable {
 			r.usable++
 			r.usableSet |= 1 << i
-		} else {
-			cost += unusablePenalty
 		}
 
 		// Insertion sort.
 		at := i
-		for ; at > 0 && cost < costs[at-1]; at-- {
+		for ; at > 0 && cost.compare(costs[at-1]) < 0; at-- {
 			costs[at] = costs[at-1]
 			r.order[at] = r.order[at-1]
 		}

@@ -183,7 +183,7 @@ func (c *Coordinator) shouldPruneRemovedCounters(t *target, options *WriteOption
 func (c *Coordinator) allOwnersResponsive(t *target) bool {
 	now := time.Now()
 	for _, id := range t.owners() {
-		cost, _ := c.health.Of(id).Cost(now, "read")
+		cost := c.health.Of(id).Cost(now, "read")
 		isSlow := time.Duration(cost) > everyOwnerTimeout/2 || c.config.LosesLargePackets(id)
 		if isSlow || c.checkUsable(t, id, now, replica.ForRead) != nil {
 			return false

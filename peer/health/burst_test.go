@@ -12,8 +12,7 @@ func TestReadsJoinBurst(t *testing.T) {
 	var n Node
 	now := time.Now()
 	costAt := func(at time.Time, class string) float64 {
-		cost, _ := n.Cost(at, class)
-		return cost
+		return n.Cost(at, class)
 	}
 	begin := func(requests int) {
 		for range requests {

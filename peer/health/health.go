@@ -173,17 +173,17 @@ func (n *Node) AllowsRequest(now time.Time) bool {
 
 // Cost returns a score for choosing among replicas, where lower is better: the expected latency of a
 // request in nanoseconds, times one plus the requests in flight. For a read, those of the current
-// burst do not count. ready is false if the breaker is open.
-func (n *Node) Cost(now time.Time, class string) (cost float64, ready bool) {
+// burst do not count.
+func (n *Node) Cost(now time.Time, class string) float64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	inFlight := int(n.inFlight.Load())
-	cost = n.latency.cost(now, class, inFlight)
+	cost := n.latency.cost(now, class, inFlight)
 	if class == classRead {
 		ahead := max(0, inFlight-n.burst.joinableSize(now))
 		cost = cost / float64(1+inFlight) * float64(1+ahead)
 	}
-	return cost, n.breaker.allowsRequest(now)
+	return cost
 }
 
 // WriteLatency returns the moving average of the latency of all requests except reads, or 0 if there has
