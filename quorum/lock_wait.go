@@ -57,7 +57,7 @@ func (l *Linearizable) LockWaiters() int { return int(l.lockQueues.waiters.Load(
 // proposeWhenUnlocked is runPaxosRound, but waits while the key is held or older requests wait for it.
 func (p *proposer) proposeWhenUnlocked(ctx context.Context) (api.Receipt, *request.Error) {
 	queues := p.c.linearizable.lockQueues
-	hasTurn := p.options.Turn != 0 && queues.activeTurn(p.key) == p.options.Turn
+	hasTurn := p.options.register.turn != 0 && queues.activeTurn(p.key) == p.options.register.turn
 	if hasTurn || !p.options.register.competesForKey() || queues.countWriters(p.key) == 0 {
 		receipt, e := p.tryPropose(ctx)
 		if !isKeyBusy(e) {
@@ -112,9 +112,9 @@ func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (
 
 	switch {
 	case p.options.register.beginsTurn:
-		queues.beginTurn(p.key, p.options.Turn)
-	case p.options.Turn != 0:
-		queues.endTurn(p.key, p.options.Turn)
+		queues.beginTurn(p.key, p.options.register.turn)
+	case p.options.register.turn != 0:
+		queues.endTurn(p.key, p.options.register.turn)
 	}
 	// A read stays first until it is done, because its round answers the other reads too.
 	if p.waiter != nil && !p.waiter.isRead {
@@ -132,7 +132,7 @@ func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (
 
 // mayTakeKey is false during another request's turn, and for a lock or turn that nobody would release.
 func (p *proposer) mayTakeKey() bool {
-	if turn := p.c.linearizable.lockQueues.activeTurn(p.key); turn != 0 && turn != p.options.Turn {
+	if turn := p.c.linearizable.lockQueues.activeTurn(p.key); turn != 0 && turn != p.options.register.turn {
 		return false
 	}
 	keepsKey := p.options.register.locksKey() || p.options.register.beginsTurn

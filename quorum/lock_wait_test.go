@@ -118,7 +118,7 @@ func TestLockWaitsForATurn(t *testing.T) {
 			read, turn, err := k.other.BeginTurn(t.Context(), k.key)
 			assert.NoError(t, err)
 			time.Sleep(10 * time.Millisecond)
-			_, err = k.other.Put(t.Context(), k.key, text("new"), WriteOptions{Turn: turn, Context: new(read.Object.Context())})
+			_, err = k.other.PutInTurn(t.Context(), k.key, turn, text("new"), WriteOptions{Context: new(read.Object.Context())})
 			assert.NoError(t, err)
 		})
 		time.Sleep(time.Millisecond)

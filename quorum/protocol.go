@@ -89,7 +89,7 @@ func rejectLinearizableOptions(options *WriteOptions) *request.Error {
 		return request.Reject(api.CodeInvalidArgument, "the condition %q (If-Match: *) needs a linearizable bucket, or a PATCH in a merge bucket: set consistency=linearizable or resolve=merge on a new bucket before its first write", api.Exists)
 	}
 	hasRevision := options.Context != nil && options.Context.IsRevision()
-	if !hasRevision && options.ID == (register.ID{}) && options.Turn == 0 {
+	if !hasRevision && options.ID == (register.ID{}) && options.register.turn == 0 {
 		return nil
 	}
 	return request.Reject(api.CodeInvalidArgument, "revisions and Idempotency-Key are for linearizable buckets: give a new bucket the setting consistency=linearizable before its first key, or send the Rondo-Context of a read, so that the write replaces exactly what was read")

@@ -22,7 +22,7 @@ type Turn uint64
 const maxTurnDuration = time.Second
 
 // BeginTurn reads a linearizable key through its leader, and begins a turn. The caller ends the turn
-// with a write that has WriteOptions.Turn or, if it has nothing to write, with EndTurn.
+// with PutInTurn or, if it has nothing to write, with EndTurn.
 //
 // It counts as a read for the concurrency limit and metrics, but waits for admission as a write. Errors
 // are of type *request.Error, and the turn is then zero.
@@ -31,7 +31,7 @@ func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, 
 	var result ReadResult
 	ticket := c.admission.newTicket(ctx, Write{Key: key})
 	err := c.serveClientWrite(ctx, &c.reads, ticket, func(ctx context.Context) (e *request.Error) {
-		result, e = c.linearizable.readWithBarrier(ctx, key, WriteOptions{Turn: turn, register: registerOptions{beginsTurn: true}})
+		result, e = c.linearizable.readWithBarrier(ctx, key, WriteOptions{register: registerOptions{turn: turn, beginsTurn: true}})
 		return e
 	})
 	if err != nil {
@@ -40,12 +40,24 @@ func (c *Coordinator) BeginTurn(ctx context.Context, key ring.Key) (ReadResult, 
 	return result, turn, nil
 }
 
+// PutInTurn is Put for the write that ends a turn, which must not be zero. It does not wait for admission,
+// because it holds the key, and has waited in BeginTurn.
+func (c *Coordinator) PutInTurn(ctx context.Context, key ring.Key, turn Turn, value request.Value, options WriteOptions) (result WriteResult, err error) {
+	options.register.turn = turn
+	err = c.serveClientOperation(ctx, &c.writes, func(ctx context.Context) (e *request.Error) {
+		result, e = c.put(ctx, key, value, options)
+		return e
+	})
+	c.admission.newTicket(ctx, Write{Key: key}).Charge(key.Bucket, result.objectBytes)
+	return result, err
+}
+
 // EndTurn ends a turn without changing the key, so that other writes need not wait until it expires.
 //
 // It counts as a write for the concurrency limit and metrics. Errors are of type *request.Error.
 func (c *Coordinator) EndTurn(ctx context.Context, key ring.Key, turn Turn) error {
 	return c.serveClientOperation(ctx, &c.writes, func(ctx context.Context) *request.Error {
-		_, e := c.linearizable.putBarrier(ctx, key, WriteOptions{Turn: turn})
+		_, e := c.linearizable.putBarrier(ctx, key, WriteOptions{register: registerOptions{turn: turn}})
 		return e
 	})
 }

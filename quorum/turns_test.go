@@ -17,7 +17,7 @@ import (
 func TestTurnDelaysOtherWrites(t *testing.T) {
 	const holdTime = 100 * time.Millisecond
 	write := func(c *Coordinator, ctx context.Context, key ring.Key, turn Turn) error {
-		_, err := c.Put(ctx, key, request.Value{Delete: true}, WriteOptions{EmptyContext: true, Turn: turn})
+		_, err := c.PutInTurn(ctx, key, turn, request.Value{Delete: true}, WriteOptions{EmptyContext: true})
 		return err
 	}
 	for _, test := range []struct {

@@ -18,6 +18,7 @@ import (
 type Coordinator interface {
 	kv.Coordinator
 	BeginTurn(ctx context.Context, key ring.Key) (quorum.ReadResult, quorum.Turn, error)
+	PutInTurn(ctx context.Context, key ring.Key, turn quorum.Turn, value request.Value, options quorum.WriteOptions) (quorum.WriteResult, error)
 	EndTurn(ctx context.Context, key ring.Key, turn quorum.Turn) error
 }
 

@@ -332,7 +332,7 @@ func (r *round) postponeFrom(position int) {
 // value will certainly never be stored.
 func (r *round) store(ctx context.Context, read vclock.Object, value request.Value) (conflict bool, err error) {
 	options := quorum.WriteOptions{ID: r.newID(r.config.Now()), ReservedBytes: r.memory.Taken, RequestBytes: r.memory.RequestTotal()}
-	options.Turn = r.turn
+	turn := r.turn
 	r.turn = 0
 	if read.IsRegister() {
 		options.Context = new(read.Context())
@@ -340,16 +340,26 @@ func (r *round) store(ctx context.Context, read vclock.Object, value request.Val
 		options.EmptyContext = true
 	}
 
-	_, err = r.config.Coordinator.Put(ctx, r.key, value, options)
+	err = r.put(ctx, turn, value, options)
 	if hasCode(err, api.CodeOutcomeExpired) && !mayBeApplied(err) && read.IsRegister() {
 		// This node's clock is behind, or was set back. A revision is later than all earlier IDs.
 		options.ID = r.newID(time.Unix(0, int64(read.MaxTime())))
-		_, err = r.config.Coordinator.Put(ctx, r.key, value, options)
+		err = r.put(ctx, turn, value, options)
 	}
 	if err != nil && mayBeApplied(err) {
-		return r.resolveOutcome(ctx, value, options, err)
+		return r.resolveOutcome(ctx, turn, value, options, err)
 	}
 	return hasCode(err, api.CodePreconditionFailed), err
+}
+
+// put writes the item, and ends the turn unless that is zero.
+func (r *round) put(ctx context.Context, turn quorum.Turn, value request.Value, options quorum.WriteOptions) error {
+	if turn == 0 {
+		_, err := r.config.Coordinator.Put(ctx, r.key, value, options)
+		return err
+	}
+	_, err := r.config.Coordinator.PutInTurn(ctx, r.key, turn, value, options)
+	return err
 }
 
 // newID returns an idempotency key. A node has one write of an item in flight, so it can be a named
@@ -360,11 +370,11 @@ func (r *round) newID(at time.Time) register.ID {
 
 // resolveOutcome repeats a write whose outcome is unknown, with the same idempotency key. If the client's
 // SDK repeated the request instead, an ADD could count twice. It returns unknown if it cannot find out.
-func (r *round) resolveOutcome(ctx context.Context, value request.Value, options quorum.WriteOptions, unknown error) (conflict bool, err error) {
+func (r *round) resolveOutcome(ctx context.Context, turn quorum.Turn, value request.Value, options quorum.WriteOptions, unknown error) (conflict bool, err error) {
 	isWaiting := func(w *waiter) bool { return !w.isAbandoned() }
 	backoff := pacing.Backoff{Initial: 5 * time.Millisecond, Max: 200 * time.Millisecond}
 	for slices.ContainsFunc(r.waiters, isWaiting) && backoff.Wait(ctx) == nil {
-		_, err := r.config.Coordinator.Put(ctx, r.key, value, options)
+		err := r.put(ctx, turn, value, options)
 		switch {
 		case err == nil:
 			return false, nil

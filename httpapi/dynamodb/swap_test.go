@@ -74,13 +74,17 @@ func (c *counterRegister) EndTurn(ctx context.Context, _ ring.Key, turn quorum.T
 	return nil
 }
 
-func (c *counterRegister) Put(ctx context.Context, _ ring.Key, value request.Value, options quorum.WriteOptions) (quorum.WriteResult, error) {
+func (c *counterRegister) Put(ctx context.Context, key ring.Key, value request.Value, options quorum.WriteOptions) (quorum.WriteResult, error) {
+	return c.PutInTurn(ctx, key, 0, value, options)
+}
+
+func (c *counterRegister) PutInTurn(ctx context.Context, _ ring.Key, turn quorum.Turn, value request.Value, options quorum.WriteOptions) (quorum.WriteResult, error) {
 	if pacing.Sleep(ctx, writeLatency) != nil {
 		return quorum.WriteResult{}, errLost
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if options.Turn == c.turn {
+	if turn == c.turn {
 		c.turn = 0
 	}
 	c.puts++
