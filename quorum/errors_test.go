@@ -122,3 +122,16 @@ func namedReplicas(t *testing.T, err error) []string {
 	slices.Sort(got)
 	return got
 }
+
+func TestQuorumErrorNamesFailingConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		node := c.node(1).coordinator
+		node.config.CannotConnect = func(ring.NodeID) bool { return true }
+
+		_, err := node.Get(t.Context(), ring.NewKey("b", "k"), ReadOptions{})
+		require.ErrorContains(t, err, "this node cannot connect to it")
+		require.True(t, isDown(node.checkReachable(c.node(2).id, time.Now())), "a fallback replica may take its place")
+	})
+}

@@ -22,7 +22,9 @@ func (c *Coordinator) checkReachable(id ring.NodeID, now time.Time) error {
 		return c.store.Healthy()
 	case !c.config.Membership.Alive(id):
 		return errNotAlive
-	case c.config.CannotConnect(id) || !c.health.Of(id).AllowsRequest(now):
+	case c.config.CannotConnect(id):
+		return errCannotConnect
+	case !c.health.Of(id).AllowsRequest(now):
 		return health.ErrCircuitOpen
 	}
 	return nil
