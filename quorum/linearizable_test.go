@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -235,5 +236,22 @@ func TestNoMemoryForRegister(t *testing.T) {
 		_, err := node.coordinator.Put(t.Context(), key, text(strings.Repeat("x", 100_000)), WriteOptions{})
 		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeOverloaded).Outcome)
 		allShow(t, c, key)
+	})
+}
+
+// A read may turn to the leader under other bucket settings than its barrier is coordinated with.
+func TestBarrierDeletesNothingInOtherBuckets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		mustWrite(t, c.node(1), key, text("v"), WriteOptions{})
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, e := c.node(1).coordinator.linearizable.readThroughLeader(ctx, key, time.Time{})
+		allShow(t, c, key, "v")
+		require.NotNil(t, e)
+		assert.Contains(t, e.Detail, "the bucket is not linearizable")
 	})
 }

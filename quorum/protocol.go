@@ -95,11 +95,11 @@ func rejectLinearizableOptions(options *WriteOptions) *request.Error {
 	return request.Reject(api.CodeInvalidArgument, "revisions and Idempotency-Key are for linearizable buckets: give a new bucket the setting consistency=linearizable before its first key, or send the Rondo-Context of a read, so that the write replaces exactly what was read")
 }
 
-// checkRegisterOptions keeps locks and releases from the leaderless protocols, which would write an empty
-// value. It is not part of writeProtocol.check, because the coordinator may have other bucket settings than
-// the node that planned the write.
+// checkRegisterOptions keeps barriers from the leaderless protocols, which would take a lock for the write of
+// an empty value, and a read for a delete. It is not part of writeProtocol.check, because the coordinator may
+// have other bucket settings than the node that planned the write.
 func (c *Coordinator) checkRegisterOptions(t *target, options *registerOptions) *request.Error {
-	if t.bucket.Linearizable || options.step == nil {
+	if t.bucket.Linearizable || !options.barrier {
 		return nil
 	}
 	return request.Reject(api.CodeQuorumUnavailable, "the bucket is not linearizable on %s: its settings may still be propagating", c.nodeName(t.layout))
