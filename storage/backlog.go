@@ -12,22 +12,43 @@ import (
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
+// The backlog is the highest of five terms. Each is scaled so that 1 is as pressing as one table in level 0.
+//
+//	term                  keeps this bounded                        at most
+//	tables in level 0     the tables that a read must search        no limit
+//	upperLevelsTerm       the work that has only moved to level 1   no limit
+//	largeValuesTerm       the memory of scans and compactions       maxPacingBacklog
+//	flushTerm             the wait for a free memtable              maxPacingBacklog
+//	manualCompactionTerm  the duration of a manual compaction       maxPacingBacklog
+//
+// All of them slow heavy writers down from admission.Paced on. Only the first two can reach
+// admission.MergesBuckets, StopsLarge and StopsAll, which affect other clients too.
+//
+// Other nodes apply those thresholds to the result, so the thresholds are part of the peer protocol. The
+// terms are local, and may differ between versions. When you tune one, keep an idle store below
+// admission.Paced: no compaction would lower its backlog. See docs/design/admission.md.
+
 const (
-	// level1Tables is how many tables of level 0 a level 1 of its intended size counts as.
+	// level1Tables is how many tables of level 0 a level 1 of its intended size counts as. A higher number
+	// slows writers down at a smaller level 1.
 	level1Tables = 8
 
 	// largeValueUnit is how many bytes of its largest value make a table of level 0 count once more. Each
 	// scan and compaction holds a value of every such table in memory.
 	largeValueUnit = 8 << 20
 
+	// maxLargeValueUnits limits the units of one table, so that an idle store stays below admission.Paced.
+	maxLargeValueUnits = 2
+
 	// urgentBacklog is the backlog from which compactions run at full speed, well before writes wait for them.
 	urgentBacklog = admission.Paced / 2
 
 	// maxPacingBacklog is the most that flushes, manual compactions and large values cause. That slows heavy
-	// writers down, and affects nobody else. A flush reaches it when the next memtable is full.
+	// writers down, and affects nobody else.
 	maxPacingBacklog = int64(admission.MergesBuckets - 1)
 
-	// backlogPerManualFlush is the backlog for each memtable that fills during a manual compaction.
+	// backlogPerManualFlush is the backlog for each memtable that fills during a manual compaction. A higher
+	// number ends the compaction sooner, at the expense of heavy writers.
 	backlogPerManualFlush = 8
 )
 
@@ -39,38 +60,61 @@ type backlogMeter struct {
 	intendedLevel1 int64 // in bytes
 
 	largestBatch  atomic.Int64 // bytes, since the last flush
-	level0Largest []int64      // largestBatch for each table of level 0, oldest first; used only by recordLevels
+	level0Largest []int64      // largestBatch for each table of level 0, oldest first; used only within recordLevels
 
-	ofLevels      atomic.Int64          // the backlog, apart from flushes and manual compactions
+	ofLevels      atomic.Int64          // the highest of the terms that recordLevels computes
 	manualSince   atomic.Pointer[int64] // Disk.JournalOffset when a manual compaction began; nil if there is none
 	awaitingFlush atomic.Int64          // bytes of the batches that wait in reserveMemtable
 	writeRate     atomic.Int64          // bytes that journals have recently received per second
 }
 
-// recordLevels takes the state after a flush or a compaction. Level 1 counts too, because a compaction of
-// level 0 only moves the work there. The deeper levels need not: goleveldb always compacts the level that
-// exceeds its size by the largest factor, so these two grow if a deeper one is behind.
+// recordLevels takes the state after a flush or a compaction, and computes the terms that change only then.
 func (m *backlogMeter) recordLevels(level0Tables int, level1Bytes int64) {
-	level0 := int64(level0Tables)
-	level1 := level1Bytes / max(m.intendedLevel1/level1Tables, m.memtableBytes) // bytes must not count more after they have moved
-
 	for len(m.level0Largest) < level0Tables {
 		m.level0Largest = append(m.level0Largest, m.largestBatch.Swap(0))
 	}
 	m.level0Largest = m.level0Largest[len(m.level0Largest)-level0Tables:]
-	weighted := level0
-	for _, bytes := range m.level0Largest {
-		weighted += min(bytes/largeValueUnit, 2) // so that the tables of an idle store stay below admission.Paced
-	}
-	m.ofLevels.Store(max(level0, (level0+level1)/2, min(weighted, maxPacingBacklog)))
+
+	level0 := int64(level0Tables)
+	m.ofLevels.Store(max(level0, m.upperLevelsTerm(level0, level1Bytes), m.largeValuesTerm()))
 }
 
 func (m *backlogMeter) current() admission.Backlog {
-	temporary := maxPacingBacklog * (m.disk.BytesDuringFlush() + m.awaitingFlush.Load()) / m.memtableBytes
-	if since := m.manualSince.Load(); since != nil {
-		temporary = max(temporary, backlogPerManualFlush*(m.disk.JournalOffset()-*since)/m.memtableBytes)
+	return admission.Backlog(max(m.ofLevels.Load(), m.flushTerm(), m.manualCompactionTerm()))
+}
+
+// upperLevelsTerm is the average of levels 0 and 1. Level 1 counts because a compaction of level 0 only
+// moves the work there. The deeper levels need not: goleveldb always compacts the level that exceeds its
+// size by the largest factor, so these two grow if a deeper one is behind.
+func (m *backlogMeter) upperLevelsTerm(level0Tables, level1Bytes int64) int64 {
+	bytesPerTable := max(m.intendedLevel1/level1Tables, m.memtableBytes) // bytes must not count more after they have moved
+	return (level0Tables + level1Bytes/bytesPerTable) / 2
+}
+
+// largeValuesTerm counts the tables of level 0, and those with large values several times.
+func (m *backlogMeter) largeValuesTerm() int64 {
+	var tables int64
+	for _, bytes := range m.level0Largest {
+		tables += 1 + min(bytes/largeValueUnit, maxLargeValueUnits)
 	}
-	return admission.Backlog(max(m.ofLevels.Load(), min(temporary, maxPacingBacklog)))
+	return min(tables, maxPacingBacklog)
+}
+
+// flushTerm grows as the next memtable fills during a flush. It reaches its limit when that is full, at
+// which point goleveldb blocks all writes.
+func (m *backlogMeter) flushTerm() int64 {
+	filled := m.disk.BytesDuringFlush() + m.awaitingFlush.Load()
+	return min(maxPacingBacklog*filled/m.memtableBytes, maxPacingBacklog)
+}
+
+// manualCompactionTerm grows with the bytes that are written during compactManually.
+func (m *backlogMeter) manualCompactionTerm() int64 {
+	since := m.manualSince.Load()
+	if since == nil {
+		return 0
+	}
+	written := m.disk.JournalOffset() - *since
+	return min(backlogPerManualFlush*written/m.memtableBytes, maxPacingBacklog)
 }
 
 func (m *backlogMeter) isUrgent() bool { return m.current() >= urgentBacklog }

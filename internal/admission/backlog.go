@@ -17,8 +17,8 @@ import (
 // ErrBehind is the reason for every refusal of admission control.
 var ErrBehind = errors.New("compaction cannot keep up with the writes")
 
-// Backlog is how far the compactions of a store are behind, in tables of level 0. Nodes exchange it, so
-// its scale is part of the peer protocol.
+// Backlog is how far the compactions of a store are behind. It is at least the number of tables in level 0;
+// storage/backlog.go lists what else raises it. Nodes exchange it, so its scale is part of the peer protocol.
 type Backlog int
 
 // The backlogs from which writes are restricted.
@@ -32,6 +32,8 @@ const (
 	MergesBuckets Backlog = 41
 
 	// StopsLarge is the backlog from which only small writes start, and StopsAll that from which none do.
+	// The gap lets light clients continue beside a heavy one. StopsAll plus inFlightMargin must stay well below
+	// the number of tables at which goleveldb pauses all writes, without regard to their timeouts.
 	StopsLarge Backlog = 46
 	StopsAll   Backlog = 58
 
