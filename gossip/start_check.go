@@ -100,7 +100,15 @@ func (c *startCheck) run() {
 	responses := epochResponses{}
 	for {
 		silent := c.fetchLayouts(ctx, responses)
-		isCurrent := c.pollMembers(isRestart) && len(c.layouts.nodesWithNewerLayout()) == 0
+		members := c.countOtherMembers()
+		var heardEnough bool
+		if isRestart {
+			c.requestMissingStamps(members)
+			heardEnough = c.hasEnoughStamps(members)
+		} else { // the layout has just arrived, so it needs no stamps
+			heardEnough = c.isDiscoveryOver(members.up, members.total)
+		}
+		isCurrent := heardEnough && len(c.layouts.nodesWithNewerLayout()) == 0
 		if len(silent) == 0 && isCurrent {
 			break
 		}
@@ -123,40 +131,58 @@ func (c *startCheck) logTimeout(silentRegions []string) {
 	c.log.Warn("cannot get the current ring, settings and users from another node; continuing with those on disk")
 }
 
-// pollMembers reports whether there is no need to wait for further members. A node that has just
-// received its first layout needs no stamps.
-func (c *startCheck) pollMembers(needsStamps bool) bool {
+// memberCounts says how much this node knows about the other members.
+type memberCounts struct {
+	total   int
+	up      int
+	stamped int // those that are up, and have sent their stamp
+}
+
+func (c *startCheck) countOtherMembers() memberCounts {
 	l := c.layout()
 	v := c.table.currentView()
-	var others, up, heard int
+	var counts memberCounts
 	for _, member := range l.AllMembers() {
 		if member.ID == c.config.Self {
 			continue
 		}
-		others++
+		counts.total++
 		n := v.nodes[member.ID]
 		if n == nil || !n.up {
 			continue
 		}
-		up++
-		if !needsStamps || n.currentStamp() != nil {
-			heard++
+		counts.up++
+		if n.currentStamp() != nil {
+			counts.stamped++
 		}
 	}
-	if up == others && heard < up {
-		c.stamps.confirmLayout(l) // asks the members that this node knows only through others
-	}
+	return counts
+}
 
-	if needsStamps && heard > 0 && !c.config.IsAccepted() {
+// requestMissingStamps asks the members that this node knows only through others. While one is down, the
+// check lasts until discoveryTimeout anyway.
+func (c *startCheck) requestMissingStamps(members memberCounts) {
+	if members.up == members.total && members.stamped < members.up {
+		c.stamps.confirmLayout(c.layout())
+	}
+}
+
+// hasEnoughStamps reports whether a restarted node need not wait for further members.
+func (c *startCheck) hasEnoughStamps(members memberCounts) bool {
+	if members.stamped > 0 && !c.config.IsAccepted() {
 		return false // they may be waiting for another process with this id
 	}
+	return c.isDiscoveryOver(members.stamped, members.total)
+}
 
+// isDiscoveryOver reports whether this node has heard from all other members, or has tried long enough.
+func (c *startCheck) isDiscoveryOver(heard, others int) bool {
 	// The members may have new addresses, and a single node may have been given the seeds of a cluster.
 	hasTargets := others > 0 || len(c.config.Join) > 0
 	if heard == 0 && hasTargets && !c.seedsTried.Load() {
 		return false
 	}
-	return heard == others || time.Since(v.openedAt) >= discoveryTimeout
+	return heard == others || time.Since(c.table.currentView().openedAt) >= discoveryTimeout
 }
 
 // fetchLayouts starts to fetch the layout of each member of another region that is not in responses
