@@ -109,9 +109,9 @@ type Config struct {
 	// ExtendTTL adds to the TTL of a new value how far Now may be behind. It may be nil.
 	ExtendTTL func(time.Duration) time.Duration
 
-	// AwaitStartup reports whether this node may serve its own clients yet, and may wait briefly for
-	// that. Requests from other nodes do not depend on it. If it is nil, the node always may.
-	AwaitStartup func(ctx context.Context) bool
+	// AwaitEpochCheck reports whether this node has finished asking whether a forced failover or a rebuild has
+	// excluded it, and may wait briefly for that. Only its own clients' requests depend on it. It may be nil.
+	AwaitEpochCheck func(ctx context.Context) bool
 
 	// PromisesFrom returns the first ring version for which this node may make Paxos promises. It may
 	// have lost its promises of earlier versions. nil allows all versions.
