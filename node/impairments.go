@@ -106,6 +106,7 @@ func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.
 		list.add(api.CauseStopping, "the node is stopping", api.AffectsClients)
 	}
 	if layout == nil {
+		// Gossip may have a ring that does not fit the store, which only members.Ready knows.
 		_, why := in.members.Ready()
 		list.add(api.CauseStarting, why, append(health.AllQuorums(), api.AffectsClients)...)
 		return
@@ -118,6 +119,8 @@ func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.
 		}
 	}
 
+	// Ask gossip alone. members.Ready also fails for a faulty store, which would be taken for isolation
+	// here. addReplicaImpairments reports that under its own cause.
 	ok, why := in.members.Membership.Ready()
 	switch {
 	case ok, in.draining.Load():
