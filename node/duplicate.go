@@ -11,6 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
 // A copy of a data directory has the ID of its original. This file keeps a second process with one ID
@@ -48,8 +49,19 @@ const duplicateFile = "DUPLICATE"
 // recordDuplicate writes duplicateFile, and returns the error with which the node exits.
 func (in *instance) recordDuplicate(cause error) error {
 	path := filepath.Join(in.config.Data, duplicateFile)
-	err := os.WriteFile(path, []byte(cause.Error()), 0o600)
+	err := writeMarker(path, cause.Error())
 	return errors.Join(withDuplicateAdvice(cause, path), err)
+}
+
+// writeMarker creates a file that survives a power loss. It writes in place, because a marker counts even
+// if the disk has no room for its text.
+func writeMarker(path, text string) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(text)
+	return errors.Join(err, file.Sync(), file.Close(), disk.SyncDir(filepath.Dir(path)))
 }
 
 // checkNotDuplicate returns an error if a data directory has a duplicateFile.
