@@ -150,6 +150,18 @@ func TestFirstComparisonLeavesTimeForTheRequest(t *testing.T) {
 		defer cancel()
 		a.s.hosts[0].running().clock.Await(ctx)
 		assert.NoError(t, ctx.Err())
+
+		// The node refuses requests until it gives up on asking its peers for the settings.
+		var got apiResponse
+		for range 30 {
+			began := time.Now()
+			got = a.call("n1", http.MethodGet, "kv/script/k?r=1&timeout=400ms", "")
+			require.Less(t, time.Since(began), 400*time.Millisecond)
+			if got.Code != string(api.CodeNotReady) {
+				break
+			}
+		}
+		assert.Equal(t, http.StatusOK, got.Status, got.Body)
 	})
 }
 

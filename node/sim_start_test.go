@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -59,6 +60,47 @@ func TestStartingNodeCoordinatesNoForwardedWrite(t *testing.T) {
 
 		a.do("heal", "wait 5s")
 		assert.Contains(t, a.ok("n1", http.MethodPut, path, "1").Body, "expires")
+	})
+}
+
+// Requests of each kind arrive in every phase of a start that the paused peers draw out.
+func TestStartingNodeAnswersWithinTheTimeout(t *testing.T) {
+	const timeout = 400 * time.Millisecond
+	const roundTrips = 10 * time.Millisecond
+	withAPI(t, []string{"secret", "cluster 3"}, func(t *testing.T, a *apiTest) {
+		user := a.addUser("app", "admin") // unlike the built-in admin, it waits to be authenticated
+		a.createBucket("l", linearizableSettings)
+		a.onTableOK("n1", "CreateTable", createTable)
+		a.do("crash n1", "pause n2 n3", "start n1")
+
+		var requests sync.WaitGroup
+		defer requests.Wait()
+		send := func(limit time.Duration, method, path, body string, header ...string) {
+			requests.Go(func() {
+				began := time.Now()
+				got := a.callPath("n1", method, path, body, header...)
+				assert.Less(t, time.Since(began), limit+roundTrips, "%s %s: %s", method, path, got.Body)
+				assert.Contains(t, []int{200, 500, 503, 504}, got.Status, "%s %s: %s", method, path, got.Body)
+				if got.Code == "not_ready" && method != http.MethodGet {
+					assert.Equal(t, "not_applied", got.Outcome, "%s %s", method, path)
+				}
+			})
+		}
+		for range 16 {
+			deadline := time.Now().Add(timeout).UTC().Format(time.RFC3339Nano)
+			for _, query := range []string{"?timeout=" + timeout.String(), "?deadline=" + deadline} {
+				send(timeout, http.MethodGet, "/v1/kv/b/k"+query, "")
+				send(timeout, http.MethodGet, "/v1/kv/b/k"+query, "", user...)
+				send(timeout, http.MethodPut, "/v1/kv/b/k"+query, "1")
+				send(timeout, http.MethodPut, "/v1/kv/l/k"+query, "1")
+				send(timeout, http.MethodGet, "/v1/kv/b"+query, "")
+				send(timeout, http.MethodGet, "/v1/buckets"+query, "")
+				send(timeout, http.MethodPost, "/v1/kv/b"+query, `[{"put":"k","value":1}]`)
+				send(timeout, http.MethodPost, "/v1/txn"+query, `[{"bucket":"l","put":"x","value":1},{"bucket":"l","put":"y","value":1}]`)
+			}
+			send(5*time.Second, http.MethodPost, "/", `{"TableName":"items","Item":{"pk":{"S":"a"}}}`, "X-Amz-Target", "DynamoDB_20120810.PutItem")
+			time.Sleep(250 * time.Millisecond)
+		}
 	})
 }
 

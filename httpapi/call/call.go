@@ -295,15 +295,20 @@ func (c *Call) IsWrite() bool {
 // write may have waited while this process or its machine was paused, and the client may since have
 // made newer writes through another node.
 func (c *Call) Context() (context.Context, context.CancelFunc) {
-	end := c.Start.Add(c.Timeout)
-	if local := deadline.ToLocal(c.Deadline, c.Now); !local.IsZero() && local.Before(end) {
-		end = local
-	}
 	parent := request.WithUser(c.Request.Context(), c.account.User())
-	ctx, cancel := deadline.NewContext(parent, end)
+	ctx, cancel := deadline.NewContext(parent, c.dueAt(c.Timeout))
 
 	if c.IsWrite() && c.Conn != nil && c.Conn.IsDisconnected() {
 		cancel()
 	}
 	return ctx, cancel
+}
+
+// dueAt returns the local time at which a timeout of the call ends, or its deadline if that is earlier.
+func (c *Call) dueAt(timeout time.Duration) time.Time {
+	end := c.Start.Add(timeout)
+	if local := deadline.ToLocal(c.Deadline, c.Now); !local.IsZero() && local.Before(end) {
+		return local
+	}
+	return end
 }

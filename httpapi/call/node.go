@@ -52,7 +52,8 @@ func NotReadyError(node Node) error {
 }
 
 // AwaitLayout returns the ring, or nil until Node.Formed. On a node that has just started, it waits
-// briefly for that, so that early requests are served rather than rejected.
+// briefly for that, so that early requests are served rather than rejected. It leaves the request at least
+// half of its remaining time.
 func (c *Call) AwaitLayout() *ring.Layout {
 	node := c.env.Node
 	select {
@@ -61,7 +62,9 @@ func (c *Call) AwaitLayout() *ring.Layout {
 	default:
 	}
 
-	timer := time.NewTimer(min(c.Timeout/2, maxRingWait))
+	// The server waits here before the route has parsed its parameters.
+	remaining := time.Until(c.dueAt(c.peekTimeout()))
+	timer := time.NewTimer(min(remaining/2, maxRingWait))
 	defer timer.Stop()
 	select {
 	case <-node.Formed():

@@ -235,6 +235,13 @@ func (c *Call) ParseTimeout() {
 	c.Timeout = cmp.Or(c.Query.Timeout("timeout"), c.Timeout)
 }
 
+// peekTimeout returns what c.Timeout will be after ParseTimeout. It leaves it to the route to accept or
+// reject the parameter.
+func (c *Call) peekTimeout() time.Duration {
+	query := Query{params: c.Query.params}
+	return cmp.Or(query.Timeout("timeout"), c.Timeout)
+}
+
 // CheckOneOf returns an error unless the value of a parameter or setting is one of choices.
 func CheckOneOf(name, value string, choices ...string) error {
 	if slices.Contains(choices, value) {
