@@ -89,7 +89,6 @@ const (
 	WarningHintsStalled     = "hints_stalled"     // hints for a live node have not been delivered for a minute
 	WarningJournalDeleted   = "journal_deleted"   // a file of a node's database was deleted within the last hour
 	WarningOversizedKeys    = "oversized_keys"    // see Node.OversizedKeys
-	WarningPeerPortBlocked  = "peer_port_blocked" // a node is alive in gossip, but accepts no connections
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user
 	WarningReadOnly         = "read_only"         // an operator has made the cluster read-only
 	WarningRingConflict     = "ring_conflict"     // see Cluster.Conflict

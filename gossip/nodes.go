@@ -56,9 +56,6 @@ type Node struct {
 	// membership if it has not seen the node. It is 0 if the node is not dead.
 	DeadFor time.Duration
 
-	// UnreachableFor is how long the node has been Unreachable because connections to it fail, or 0.
-	UnreachableFor time.Duration
-
 	// LosesLargePackets means that the node is Unreachable because the link to it carries only small
 	// packets, as with a wrong MTU. Small requests may still succeed. With TLS, new connections fail too.
 	LosesLargePackets bool
@@ -315,9 +312,8 @@ func (t *nodeTable) withHealth(v *view, n *nodeState) Node {
 	}
 
 	out.Health = Alive
-	out.UnreachableFor = t.unreachableFor(n.ID, &n.entry)
 	out.LosesLargePackets = t.config.LosesLargePackets(n.ID)
-	if out.UnreachableFor > 0 || out.LosesLargePackets {
+	if t.unreachableFor(n.ID, &n.entry) > 0 || out.LosesLargePackets {
 		out.Health = Unreachable
 	}
 	return out
@@ -328,8 +324,8 @@ func (m *Membership) CannotConnect(id ring.NodeID) bool {
 	return m.config.UnreachableFor(id) > probeGrace
 }
 
-// unreachableFor returns Node.UnreachableFor of a node that is not dead. Dials must fail for as long as
-// probes must, so that a quick restart is no outage.
+// unreachableFor returns how long a node that is not dead has been Unreachable because connections to it
+// fail, or 0. Dials must fail for as long as probes must, so that a quick restart is no outage.
 func (t *nodeTable) unreachableFor(id ring.NodeID, e *entry) time.Duration {
 	failing := t.config.UnreachableFor(id) - probeGrace
 	if failing <= 0 {

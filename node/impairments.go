@@ -224,6 +224,8 @@ func (in *instance) observedImpairments(isChecked func(ring.NodeID) bool) (obser
 		case n.LosesLargePackets:
 			impairment.Cause = api.CauseLargePacketsLost
 			impairment.Message = "only small requests can succeed; check the MTU of the network interfaces and tunnels between the nodes"
+		case n.Health == gossip.Unreachable:
+			impairment.Message = "it cannot be reached; if it is running, open its TCP port " + n.PeerAddr + " to the other nodes, or correct its RONDO_ADVERTISE"
 		}
 		observed = append(observed, impairment)
 	}

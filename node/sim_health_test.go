@@ -175,7 +175,12 @@ func TestDownMeansTheSameEverywhere(t *testing.T) {
 
 func TestClosedPeerPorts(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "closed n2", "wait 20s"}, func(t *testing.T, a *apiTest) {
-		a.wantOnlyWarning(api.WarningPeerPortBlocked, "n1 and n3 cannot connect to n2 at 10.0.0.2:7071", "n2")
+		for _, name := range []string{"n1", "n2", "n3"} {
+			summary := a.healthSeenBy(name)
+			assert.Equal(t, health.Degraded, summary.Status, name)
+			assert.Contains(t, summary.Message, "open its TCP port 10.0.0.2:7071", name)
+		}
+		a.wantPage("n1", "/metrics", `rondo_impaired{cause="unreachable",member="n2"} 1`) // for RondoNodeCutOff
 
 		a.do("closed n3", "wait 15s")
 		assert.Equal(t, health.Unavailable, a.healthSeenBy("n1").Status)

@@ -96,10 +96,6 @@ func formerMemberWarning(name, addr, state string) api.Warning {
 	return api.Warning{Code: api.WarningFormerMember, Nodes: []string{name}, Message: message}
 }
 
-// peerPortBlockedAfter is how long a node must be unreachable before its peer port is blamed. Gossip has
-// usually declared a failed node dead by then.
-const peerPortBlockedAfter = 12 * time.Second
-
 func (in *instance) healthReport() health.Report {
 	self := in.store.NodeID()
 	report := health.Report{
@@ -112,9 +108,6 @@ func (in *instance) healthReport() health.Report {
 	for _, n := range in.members.Nodes() {
 		if in.members.UDPBlocked(n.ID) {
 			report.UDPBlocked = append(report.UDPBlocked, string(n.ID))
-		}
-		if n.UnreachableFor >= peerPortBlockedAfter && !n.LosesLargePackets {
-			report.PeerPortBlocked = append(report.PeerPortBlocked, string(n.ID))
 		}
 	}
 	return report
@@ -151,7 +144,6 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningHintsStalled:     0,
 		api.WarningJournalDeleted:   0,
 		api.WarningOversizedKeys:    0,
-		api.WarningPeerPortBlocked:  0,
 		api.WarningProvisioning:     0,
 		api.WarningReadOnly:         0,
 		api.WarningRingConflict:     0,

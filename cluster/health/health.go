@@ -306,12 +306,16 @@ const fullDiskAdvice = "each full volume, or delete other files on it, or drop a
 func (e *evaluation) describeProblems() (problems, down []string, details string) {
 	problems, down = e.regions.describeProblems(e.Down)
 
+	isDownAndUnreachable := func(impairment api.Impairment) bool {
+		return impairment.Cause == api.CauseUnreachable && slices.Contains(e.Down, impairment.Node)
+	}
+
 	// Leave out what only says again that nodes are down.
 	impairments := slices.DeleteFunc(slices.Clone(e.Impairments), func(impairment api.Impairment) bool {
 		if impairment.Cause == api.CauseIsolated {
 			return len(e.Down) > 0
 		}
-		return impairment.Cause == api.CauseUnreachable && slices.Contains(e.Down, impairment.Node)
+		return isDownAndUnreachable(impairment)
 	})
 	for _, impairment := range impairments {
 		if impairment.SeenBy != nil {
@@ -324,6 +328,10 @@ func (e *evaluation) describeProblems() (problems, down []string, details string
 	}
 	impaired, details := describeImpairments(impairments)
 	problems = append(problems, impaired...)
+	if i := slices.IndexFunc(e.Impairments, isDownAndUnreachable); i >= 0 {
+		// Gossip reports the node as running, so the advice to start it is not enough.
+		details += " On " + Describe(e.Impairments[i]) + "."
+	}
 	if len(e.CatchingUp) > 0 {
 		problems = append(problems, humanize.AndList(e.CatchingUp)+isOrAre(e.CatchingUp)+"catching up on missed writes")
 	}

@@ -10,28 +10,6 @@ import (
 	"github.com/rondodb/rondo/internal/humanize"
 )
 
-// peerPortWarnings returns a warning for each node to which others cannot connect. Requests through
-// that node may all succeed, so its own summary would not show the problem.
-func peerPortWarnings(members []api.Member, reports []Report) (warnings []api.Warning) {
-	for _, member := range members {
-		var callers []string
-		for _, report := range reports {
-			if slices.Contains(report.PeerPortBlocked, member.ID) {
-				callers = append(callers, report.Node)
-			}
-		}
-		if len(callers) == 0 || member.Health == api.MemberDead {
-			continue
-		}
-		warnings = append(warnings, api.Warning{
-			Code:    api.WarningPeerPortBlocked,
-			Nodes:   []string{member.Name},
-			Message: fmt.Sprintf("%s cannot connect to %s at %s, although gossip reports it as running: open TCP port %s between them, or correct its RONDO_ADVERTISE.", nameList(callers), member.Name, member.Peer, portOf(member.Peer)),
-		})
-	}
-	return warnings
-}
-
 // udpWarnings returns one warning if UDP is blocked anywhere.
 func udpWarnings(members []api.Member, reports []Report) []api.Warning {
 	isBlocked := blockedEnds(reports)

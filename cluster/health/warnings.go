@@ -17,9 +17,8 @@ type Report struct {
 	Impairments []api.Impairment `json:"impairments,omitempty"` // its own
 	Observed    []api.Impairment `json:"observed,omitempty"`    // those of other nodes
 
-	// The IDs of the running nodes that it cannot reach over UDP, and at their peer ports.
-	UDPBlocked      []string `json:"udp_blocked,omitempty"`
-	PeerPortBlocked []string `json:"peer_port_blocked,omitempty"`
+	// The IDs of the running nodes that it cannot reach over UDP.
+	UDPBlocked []string `json:"udp_blocked,omitempty"`
 
 	// Warnings are about the node itself. They name no node, so that equal ones can be merged.
 	// The exception is api.WarningFormerMember, which is complete.
@@ -41,7 +40,6 @@ func Warnings(cluster *api.Cluster, reports []Report) []api.Warning {
 		warnings = append(warnings, api.Warning{Code: api.WarningAutoRemoval, Nodes: removal.Nodes, Message: removal.Message + describeRoomForRemoval(reports)})
 	}
 	warnings = append(warnings, mismatchWarnings(cluster.Members)...)
-	warnings = append(warnings, peerPortWarnings(cluster.Members, reports)...)
 	warnings = append(warnings, udpWarnings(cluster.Members, reports)...)
 	return append(warnings, mergeOwnWarnings(reports)...)
 }

@@ -183,7 +183,7 @@ groups:
 
       # The excluded codes have alerts of their own.
       - alert: RondoHealthWarning
-        expr: max by (code) (rondo_warnings{code!~"auto_removal|backup|gc_blocked|peer_port_blocked|read_only|ring_conflict|writes_paused"}) > 0
+        expr: max by (code) (rondo_warnings{code!~"auto_removal|backup|gc_blocked|read_only|ring_conflict|writes_paused"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
