@@ -58,6 +58,7 @@ const (
 	CauseDiskFailed       = "disk_failed"        // its disk returns errors
 	CauseDiskFull         = "disk_full"          // its free space is below the reserve
 	CauseDiskStalled      = "disk_stalled"       // its disk does not respond
+	CauseIncompatible     = "incompatible"       // it has no protocol version in common with some other nodes
 	CauseIsolated         = "isolated"           // it reaches too few members of its region
 	CauseLinkUnchecked    = "link_unchecked"     // a peer has not checked the MTU of the link to it yet, or not in time for safe-to-stop
 	CauseNotMember        = "not_member"         // it is joining, or outside the ring

@@ -79,6 +79,9 @@ type Config struct {
 	// must take no lock. It may be nil.
 	UnreachableFor func(ring.NodeID) time.Duration
 
+	// IsIncompatible is the source of Node.Incompatible. It must take no lock. It may be nil.
+	IsIncompatible func(ring.NodeID) bool
+
 	// LosesLargePackets is the source of Node.LosesLargePackets. It must take no lock. It may be nil.
 	LosesLargePackets func(ring.NodeID) bool
 
@@ -297,6 +300,9 @@ func (c *Config) setDefaults() {
 	}
 	if c.UnreachableFor == nil {
 		c.UnreachableFor = func(ring.NodeID) time.Duration { return 0 }
+	}
+	if c.IsIncompatible == nil {
+		c.IsIncompatible = func(ring.NodeID) bool { return false }
 	}
 	if c.IsAccepted == nil {
 		c.IsAccepted = func() bool { return true }

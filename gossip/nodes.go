@@ -56,6 +56,10 @@ type Node struct {
 	// membership if it has not seen the node. It is 0 if the node is not dead.
 	DeadFor time.Duration
 
+	// Incompatible means that the node is Unreachable because it has no version of the replica protocol in
+	// common with this one.
+	Incompatible bool
+
 	// LosesLargePackets means that the node is Unreachable because the link to it carries only small
 	// packets, as with a wrong MTU. Small requests may still succeed. With TLS, new connections fail too.
 	LosesLargePackets bool
@@ -315,6 +319,7 @@ func (t *nodeTable) withHealth(v *view, n *nodeState) Node {
 	out.LosesLargePackets = t.config.LosesLargePackets(n.ID)
 	if t.unreachableFor(n.ID, &n.entry) > 0 || out.LosesLargePackets {
 		out.Health = Unreachable
+		out.Incompatible = t.config.IsIncompatible(n.ID)
 	}
 	return out
 }

@@ -85,9 +85,11 @@ func (t *nodeTable) isIsolated(l *ring.Layout) bool {
 // describeUnreachable returns a suffix for messages that names the known nodes that do not respond,
 // with the addresses that they advertise. It returns "" if there are none.
 func (m *Membership) describeUnreachable() string {
-	var lossy, silent []ring.NodeID
+	var incompatible, lossy, silent []ring.NodeID
 	for _, n := range m.Nodes() {
 		switch {
+		case n.Incompatible:
+			incompatible = append(incompatible, n.ID)
 		case n.LosesLargePackets:
 			lossy = append(lossy, n.ID)
 		case n.Health != Alive && !n.Draining:
@@ -98,11 +100,18 @@ func (m *Membership) describeUnreachable() string {
 	if len(lossy) > 0 {
 		text = "; large packets to or from " + m.table.namesOf(lossy) + " are lost: check the MTU of the network interfaces and tunnels between the nodes"
 	}
+	if len(incompatible) > 0 {
+		text += "; this node has no protocol version in common with " + m.table.namesOf(incompatible) + ": " + IncompatibleAdvice
+	}
 	if len(silent) > 0 {
 		text += "; no response from " + m.table.addressesOf(silent) + unreachableAdvice
 	}
 	return text
 }
+
+// IncompatibleAdvice says what to do about nodes that are Incompatible. Going back is no remedy, because the
+// older build may not open a data directory that the newer one has used.
+const IncompatibleAdvice = "stop all nodes that run the older build, even if safe-to-stop refuses, and start them with the newer one; requests fail meanwhile"
 
 // unreachableAdvice says what to do about nodes that do not respond.
 const unreachableAdvice = ": if they are running, check the network, or start them with an --advertise address (RONDO_ADVERTISE) that this node can reach; if their addresses have changed, restart this node with the new ones in --join (RONDO_JOIN)"

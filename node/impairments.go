@@ -221,6 +221,9 @@ func (in *instance) observedImpairments(isChecked func(ring.NodeID) bool) (obser
 		case n.DiskFailed:
 			impairment.Cause = api.CauseDiskFailed
 			impairment.Message = "it went offline after a disk error, and returns once it can open its store; see its log" + diskAdvice
+		case n.Incompatible:
+			impairment.Cause = api.CauseIncompatible
+			impairment.Message = "they have no protocol version in common; " + gossip.IncompatibleAdvice
 		case n.LosesLargePackets:
 			impairment.Cause = api.CauseLargePacketsLost
 			impairment.Message = "only small requests can succeed; check the MTU of the network interfaces and tunnels between the nodes"

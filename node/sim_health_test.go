@@ -16,7 +16,9 @@ import (
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cluster/jobs"
+	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/peer"
 )
 
 func (a *apiTest) healthSeenBy(node string) api.ClusterHealth {
@@ -189,6 +191,46 @@ func TestClosedPeerPorts(t *testing.T) {
 		a.do("heal", "wait 20s")
 		a.wantHealthyWithoutWarnings()
 		a.wantPage("n1", "/readyz", `"ready"`)
+	})
+}
+
+func TestUpgradeWithoutCommonProtocol(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/orders/1?w=all", "1")
+		a.s.configureNode = func(c *Config) {
+			adjust := c.machine.adjust
+			c.machine.adjust = func(part any) {
+				adjust(part)
+				switch config := part.(type) {
+				case *gossip.Config:
+					config.Version = "99.0.0"
+				case *peer.Config:
+					config.OnlyVersion = peer.ProtocolMax + 1
+				}
+			}
+		}
+		a.do("drain n1", "wait 20s", "start n1", "wait 30s")
+
+		for name, want := range map[string]string{
+			"n1": "n2 and n3 are incompatible; run the same version on all nodes.",
+			"n2": "Degraded: n1 is incompatible;",
+		} {
+			message := a.healthSeenBy(name).Message
+			assert.Contains(t, message, want)
+			assert.Contains(t, message, gossip.IncompatibleAdvice)
+			assert.NotContains(t, message, "RONDO_ADVERTISE")
+		}
+		a.wantOnlyWarning(api.WarningVersionMismatch, gossip.IncompatibleAdvice, "n1")
+		readiness := a.callPath("n1", http.MethodGet, "/readyz", "").Body
+		assert.Contains(t, readiness, "no protocol version in common with n2, n3")
+		assert.NotContains(t, readiness, "check the network")
+
+		a.do("drain n2", "drain n3", "wait 20s", "start n2", "start n3", "wait 30s")
+		a.wantHealthyWithoutWarnings()
+		a.ok("n1", http.MethodGet, "kv/orders/1?r=all", "")
+
+		a.do("closed n2", "wait 20s")
+		assert.NotContains(t, a.healthSeenBy("n1").Message, "protocol", "a later failure has its own cause")
 	})
 }
 

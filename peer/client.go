@@ -251,6 +251,13 @@ func (c *Client) UnreachableFor(to ring.NodeID) time.Duration {
 	return time.Duration(c.now() - l.failingSince.Load())
 }
 
+// IsIncompatible reports whether the last dial to a node failed because the two have no protocol version in
+// common. It never blocks.
+func (c *Client) IsIncompatible(to ring.NodeID) bool {
+	l := (*c.links.Load())[to]
+	return l != nil && l.failedDials.Load() > 0 && l.incompatible.Load()
+}
+
 // Close closes every connection, which fails the pending calls. It returns when all goroutines of
 // the client have ended.
 func (c *Client) Close() error {

@@ -134,6 +134,9 @@ type Config struct {
 	// may be nil.
 	OnConnect func(ring.NodeID)
 
+	// OnlyVersion replaces the protocol versions of this build, unless it is 0. It is for simulations.
+	OnlyVersion uint64
+
 	versions versionRange // protocol versions, for tests; the zero value means those of this build
 }
 
@@ -160,6 +163,9 @@ func (c *Config) validate() error {
 	}
 	if c.ClusterID == nil {
 		c.ClusterID = func() string { return "" }
+	}
+	if c.OnlyVersion != 0 {
+		c.versions = versionRange{min: c.OnlyVersion, max: c.OnlyVersion}
 	}
 	if c.versions == (versionRange{}) {
 		c.versions = versionRange{min: ProtocolMin, max: uint64(AnnouncedProtocolVersion())}

@@ -52,6 +52,10 @@ type versionRange struct {
 	max uint64
 }
 
+func (r versionRange) overlaps(other versionRange) bool {
+	return r.min <= other.max && other.min <= r.max
+}
+
 // hello is the handshake message that each side sends first, starting with the client. Its format
 // never changes, so that any two versions can tell each other why they are incompatible:
 //
@@ -122,6 +126,9 @@ const (
 )
 
 var errSecured = errors.New("the other node has a cluster secret: start this one with the same --secret-file (RONDO_SECRET_FILE)")
+
+// errIncompatible accompanies the refusedError of a dial to a node whose versions do not overlap with ours.
+var errIncompatible = errors.New("no common protocol version")
 
 // refusedError means that one side has refused the other's hello.
 type refusedError struct{ text string }
@@ -224,7 +231,7 @@ func negotiateVersion(mine, theirs hello, want ring.NodeID) (version uint64, err
 	}
 	version = min(mine.versions.max, theirs.versions.max)
 	switch {
-	case version < mine.versions.min || version < theirs.versions.min:
+	case !mine.versions.overlaps(theirs.versions):
 		older := theirs.from
 		if version == mine.versions.max {
 			older = mine.from

@@ -37,6 +37,7 @@ type link struct {
 	failedDials  atomic.Int64
 	failingSince atomic.Int64 // when the first of them ended, on the client's clock
 	expectedUp   atomic.Bool  // Client.Connect was called after the last of them
+	incompatible atomic.Bool  // the last of them failed with errIncompatible
 
 	mtu mtuCheck
 
@@ -263,6 +264,9 @@ func (l *link) handshake(ctx context.Context, c *clientConn, nc net.Conn, authen
 		config.Starts.HandleDuplicate(l.id, theirs.refusal)
 	}
 	if theirs.refusal != "" {
+		if genuine && !mine.versions.overlaps(theirs.versions) {
+			return fmt.Errorf("%w: %w", errIncompatible, &refusedError{theirs.refusal})
+		}
 		return &refusedError{theirs.refusal}
 	}
 
@@ -368,7 +372,7 @@ func (l *link) onClosed(c *clientConn, began int64, connected bool) {
 	wasCurrent := l.conn.CompareAndSwap(c, nil)
 	// An unanswered ping has waited longer than a dial does, and counts as one.
 	if wasCurrent && (!connected || errors.Is(c.closeReason(), errPingTimeout)) {
-		l.recordFailedDial()
+		l.recordFailedDial(c.closeReason())
 	}
 	if l.old.CompareAndSwap(c, nil) {
 		return
@@ -400,10 +404,11 @@ func (l *link) onClosed(c *clientConn, began int64, connected bool) {
 }
 
 // recordFailedDial records that there is still no ordinary connection. The caller holds mu.
-func (l *link) recordFailedDial() {
+func (l *link) recordFailedDial(reason error) {
 	if l.failedDials.Load() == 0 {
 		l.failingSince.Store(l.client.now())
 	}
+	l.incompatible.Store(errors.Is(reason, errIncompatible))
 	l.failedDials.Add(1)
 	l.expectedUp.Store(false)
 }

@@ -364,6 +364,8 @@ func (e *evaluation) describeRemedy(down []string) string {
 	isDroppingMembers := len(e.awaited) < len(e.Down)
 	isAboutMajority := e.majorityMessage != "" && (isDroppingMembers || !e.regions.isAnyPrimaryUnreachable())
 	switch {
+	case len(nodesWith(e.Impairments, api.CauseIncompatible)) > 0: // they need no rebuild or failover
+		return "run the same version on all nodes"
 	case isAboutMajority && len(e.fullDisks) > 0: // a full disk can block a rebuild
 		return "first enlarge each full volume, or delete other files on it; " + e.majorityMessage
 	case isAboutMajority:

@@ -98,7 +98,7 @@ func needsAttention(member api.Member, impairment api.Impairment) bool {
 		return member.State != "joining" && slices.Contains(impairment.Affects, api.AffectsReads)
 	case api.CauseLinkUnchecked:
 		return false
-	case api.CauseUnreachable:
+	case api.CauseUnreachable, api.CauseIncompatible:
 		return member.Health != api.MemberDead
 	}
 	coversDefaultN := impairment.Partitions == nil || len(impairment.Partitions[api.DefaultReplicas]) > 0

@@ -24,7 +24,7 @@ func IsSecretRotation(warning api.Warning) bool {
 
 // mismatchWarnings compares the security settings and versions of all running nodes. That includes
 // those outside the ring, because they serve requests too.
-func mismatchWarnings(members []api.Member) (warnings []api.Warning) {
+func mismatchWarnings(members []api.Member, reports []Report) (warnings []api.Warning) {
 	versions := valueGroups{}
 	settings := map[string]valueGroups{}
 	addSetting := func(name, value, node string) {
@@ -67,10 +67,22 @@ func mismatchWarnings(members []api.Member) (warnings []api.Warning) {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningVersionMismatch,
 			Nodes:   versions.outliers(),
-			Message: "The version is " + versions.describe() + ": finish the upgrade, one node at a time.",
+			Message: "The version is " + versions.describe() + ": " + upgradeAdvice(reports),
 		})
 	}
 	return warnings
+}
+
+// upgradeAdvice says what to do about nodes with different versions.
+func upgradeAdvice(reports []Report) string {
+	for _, report := range reports {
+		for _, observed := range report.Observed {
+			if observed.Cause == api.CauseIncompatible {
+				return observed.Message + "."
+			}
+		}
+	}
+	return "finish the upgrade, one node at a time."
 }
 
 // valueGroups holds the names of nodes by their value of one property.

@@ -39,7 +39,7 @@ func Warnings(cluster *api.Cluster, reports []Report) []api.Warning {
 	if removal := cluster.AutoRemoval; removal != nil && !isOutOfService(cluster) {
 		warnings = append(warnings, api.Warning{Code: api.WarningAutoRemoval, Nodes: removal.Nodes, Message: removal.Message + describeRoomForRemoval(reports)})
 	}
-	warnings = append(warnings, mismatchWarnings(cluster.Members)...)
+	warnings = append(warnings, mismatchWarnings(cluster.Members, reports)...)
 	warnings = append(warnings, udpWarnings(cluster.Members, reports)...)
 	return append(warnings, mergeOwnWarnings(reports)...)
 }
