@@ -1,7 +1,7 @@
 package api
 
 // Advice is the response to GET /v1/advice: what weaker consistency levels would save and risk,
-// measured on the recent requests of all nodes.
+// measured on the recent requests of all nodes. It is a preview.
 type Advice struct {
 	ResponseMeta
 	WindowS int `json:"window_s"` // age of the oldest samples, at most

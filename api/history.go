@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// History is the response to GET /v1/history: recent metrics, by second or by minute.
+// History is the response to GET /v1/history: recent metrics, by second or by minute. It is a preview.
 type History struct {
 	ResponseMeta
 	StepS int `json:"step_s"` // seconds per point: 1 or 60

@@ -27,6 +27,7 @@ apply the choices. Without BUCKET, it shows only the figures, for the ten
 busiest buckets.
 
 It requires permission to read the whole bucket, or to observe the cluster.
+This command is a preview, and may change in a minor release.
 
 See docs/operations/consistency-levels.md.`
 

@@ -66,6 +66,7 @@ var previewItem = regexp.MustCompile(strings.Join([]string{
 	`[Rr]egion|: "(local|each)"$|^go api\.Role(Of|Primary|Replica)\b`,
 	`dynamodb|access[_-]key|AccessKey|encrypted-disks|\.table: |\.Bucket\.Table `,
 	`[Pp]ipelin`,
+	`/v1/(advice|history)\b|^command rondo advise\b|^go api\.((Bucket)?Advice|Choice|(Node)?History)`,
 	`keep[_-]changes|KeepChanges|rondo_change_log_|/v1/watch/.*\.(reason|more)\b|watch --since`,
 	`^go (api\.(Reset\w+|WatchEvent\.(Reason|More))|client\.(Client\.Changes|Change\w*))\b`,
 	`/v1/digests/|[Ss]ector|^go api\.(Digests|UnknownDigest)\b`,
