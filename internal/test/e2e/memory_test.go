@@ -39,15 +39,47 @@ func (p *process) metric(name string) float64 {
 	return n
 }
 
+// softLimit returns the soft memory limit of the node's Go runtime in MiB.
+func (p *process) softLimit() float64 {
+	return p.metric("go_gc_gomemlimit_bytes") / (1 << 20)
+}
+
+// The memory settings of a node, in MiB.
+const (
+	typicalSoftLimit = 400    // serve.heapLimit
+	requestMemory    = 96     // node.requestMemory
+	diskQueueMemory  = 96     // quorum.maxDiskWork
+	memtableMemory   = 3 * 32 // storage.Config.WriteBuffer
+)
+
 // A request that does not fit in the node's memory budget is rejected before anything is written,
 // and slow readers cannot push memory use above the limit.
 func TestLargeValuesInBoundedMemory(t *testing.T) {
+	t.Run("default settings", func(t *testing.T) {
+		// requestMemory applies to clients, to other nodes, and to the queues for each of two replicas.
+		const liveHeap = 4*requestMemory + diskQueueMemory + memtableMemory
+		const limit = 2 * liveHeap // the largest factor in serve.heapLimit
+		guide := after(t, "../../../docs/operations/capacity.md", "## Memory for requests")
+		require.Contains(t, guide, fmt.Sprintf("at most %d MiB", limit))
+		checkLargeValues(t, "", limit, limit)
+	})
+	t.Run("GOMEMLIMIT", func(t *testing.T) {
+		// This is about the default with 1 GiB of memory. With more, a node lets more garbage accumulate.
+		checkLargeValues(t, "400MiB", 600, 950)
+	})
+}
+
+// checkLargeValues writes and reads large values through one node. Its resident memory must stay within
+// limit MiB, or largestKeyLimit while it writes the largest key. An empty goMemLimit is the default.
+func checkLargeValues(t *testing.T, goMemLimit string, limit, largestKeyLimit float64) {
 	nodes := startClusterWith(t, 3, func(_ int, p *proc.Process) {
 		p.Args = []string{"--max-value=20MiB"}
-		// This is about the default with 1 GiB of memory. With more, a node lets more garbage accumulate.
-		p.Env = append(p.Env, "GOMEMLIMIT=400MiB")
+		p.Env = append(p.Env, "GOMEMLIMIT="+goMemLimit)
 	})
 	p, value := nodes[0], strings.Repeat("x", 4<<20)
+	// Whether a wrong soft limit shows in the resident memory depends on the timing of collections.
+	require.LessOrEqual(t, p.softLimit(), float64(typicalSoftLimit), "the soft limit of an idle node")
+
 	var most float64
 	watched := func(limit float64, load func()) {
 		stop, done := make(chan struct{}), make(chan struct{})
@@ -75,7 +107,7 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 
 	for _, value := range []string{value, strings.Repeat("x", 16<<20)} {
 		var written, refused atomic.Int64
-		watched(600, func() {
+		watched(limit, func() {
 			var clients sync.WaitGroup
 			end := time.Now().Add(effort.PickNightly(3*time.Second, 6*time.Second))
 			for c := range 32 {
@@ -117,7 +149,7 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 			require.Contains(t, []int{http.StatusOK, http.StatusGatewayTimeout}, status, "a write: %.300s", answer)
 		}
 	}
-	watched(950, func() { beside("largest", 3, 20<<20) }) // a key has at most 64 MiB
+	watched(largestKeyLimit, func() { beside("largest", 3, 20<<20) }) // a key has at most 64 MiB
 	t.Logf("a key of 60 MiB: at most %.0f MiB", most)
 
 	beside("siblings", 6, 4<<20)
@@ -125,7 +157,7 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 	p.start()
 	p.waitReady(20 * time.Second)
 	var served atomic.Int64
-	watched(600, func() {
+	watched(limit, func() {
 		var clients sync.WaitGroup
 		for range 40 { // at once
 			c, err := net.Dial("tcp", strings.TrimPrefix(p.url, "http://"))
@@ -147,5 +179,7 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 	if served.Load() == 0 {
 		t.Error("nobody was served")
 	}
+	assert.LessOrEqual(t, served.Load()*24, int64(requestMemory), "MiB that slow readers hold")
+	assert.LessOrEqual(t, p.softLimit(), limit, "the soft limit after a peak")
 	p.drain() // slow readers delay shutdown no longer than other clients do
 }
