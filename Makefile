@@ -54,6 +54,16 @@ image: ## build the container image rondo:latest, without pulling anything
 dist: ## build a release in dist/; needs tsc, python3-build, python3-wheel. TAG=v0.1.0 checks the version, REPOSITORY=OWNER/NAME names the image
 	$(GO) run ./deploy/dist -out dist -git-tag "$${TAG:-}" $${REPOSITORY:+-repository "$$REPOSITORY"}
 
+.PHONY: version
+version: ## prepare the source for the release TAG=v0.1.0: its version, manifests, documentation and changelog
+	$(GO) run ./deploy/dist -prepare "$${TAG:?name the release, as in TAG=v0.1.0}"
+
+.PHONY: rename
+rename: ## move the source to REPOSITORY=OWNER/NAME on GitHub: its module paths, links and image names
+	$(GO) run ./deploy/dist -rename "$${REPOSITORY:?name the repository, as in REPOSITORY=OWNER/NAME}"
+	git ls-files '*go.mod' | xargs -n1 $(GO) mod edit -fmt
+	$(MAKE) fmt
+
 .PHONY: docs
 docs: ## regenerate the reference pages for commands, settings and metrics, then build the site
 	$(GO) test ./cmd/rondo/cli -run TestReferencePages -rewrite
@@ -79,7 +89,7 @@ GOLDEN = internal/test/golden/testdata/$(shell sed -n 's/^const Release = "\(.*\
 .PHONY: golden
 golden: ## record the formats and interfaces of a new release, which all later builds must keep
 	@if [[ $(notdir $(GOLDEN)) == *-* ]]; then echo "$(notdir $(GOLDEN)) is a prerelease, whose formats may still change: record the golden files with the final release" >&2; exit 1; fi
-	@if [ -e $(GOLDEN) ]; then echo "$(GOLDEN) exists: set Release in node/version.go first, or delete that directory if the release is not tagged yet" >&2; exit 1; fi
+	@if [ -e $(GOLDEN) ]; then echo "$(GOLDEN) exists: run make version first, or delete that directory if the release is not tagged yet" >&2; exit 1; fi
 	@output=$$(mktemp -d); trap 'rm -rf "$$output"' EXIT; \
 	GOLDEN_OUTPUT=$$output $(GO) test -count=1 -vet=off -run '^TestGolden' $$(git ls-files -co --exclude-standard '*golden_test.go' | xargs -n1 dirname | sort -u | sed 's|^|./|'); \
 	mkdir -p $(GOLDEN); cp -R "$$output"/. $(GOLDEN); echo "wrote $(GOLDEN)"
@@ -177,7 +187,7 @@ planted: ## check that the tests find every bug in internal/test/mutants
 	$(TEST) ./internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
-RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|clients|conformance|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|rondo/ring$$')
+RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|clients|conformance|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|github.com/rondodb/rondo/ring$$')
 
 # These libraries only compute, and take much of the time if they are instrumented. A library with
 # generics must not be added: its uninstrumented instances would be shared, and cause false reports.

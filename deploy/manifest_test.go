@@ -27,7 +27,7 @@ func TestChartHasTheReleaseVersion(t *testing.T) {
 	for _, line := range []string{"version: " + node.Release, `appVersion: "` + node.Release + `"`} {
 		assert.Contains(t, read(t, chart+"Chart.yaml"), "\n"+line+"\n", "Chart.yaml lacks the line %s: change it, and run make manifests", line)
 	}
-	published := regexp.MustCompile(`ghcr\.io/rondodb/rondo(?::|/charts/rondo --version )([\w.-]+)`)
+	published := regexp.MustCompile(regexp.QuoteMeta("ghcr.io/rondodb/rondo") + `(?::|/charts/rondo --version )([\w.-]+)`)
 	for _, page := range []string{chart + "README.md", guides + "install.md", guides + "docker-compose.md"} {
 		names := published.FindAllStringSubmatch(read(t, page), -1)
 		require.NotEmpty(t, names, page)

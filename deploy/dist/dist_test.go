@@ -15,7 +15,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -127,7 +126,7 @@ func copySource(to, end string) error {
 			b = append(b, end...)
 		}
 		if filepath.Ext(name) == ".md" { // a tagged build refuses these notes
-			b = regexp.MustCompile(unreleasedNote.String()+`(.+\n)+\n?`).ReplaceAll(b, nil)
+			b = unreleasedNote.ReplaceAll(b, nil)
 		}
 		return os.WriteFile(filepath.Join(to, name), b, 0o644)
 	})

@@ -13,8 +13,8 @@ func versionHeading(version string) *regexp.Regexp {
 	return regexp.MustCompile(`(?m)^## ` + regexp.QuoteMeta(version) + `( .*)?$`)
 }
 
-// unreleasedNote matches the start of a paragraph that holds only until the next release.
-var unreleasedNote = regexp.MustCompile(`(?m)^\*\*Unreleased:`)
+// unreleasedNote matches a paragraph that holds only until the next release.
+var unreleasedNote = regexp.MustCompile(`(?m)^\*\*Unreleased:.*(\n.+)*\n*`)
 
 // checkReleased returns an error that names each Markdown file with an unreleasedNote.
 func checkReleased(source fs.FS) error {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"time"
@@ -79,6 +80,32 @@ func buildLocalImage(sourceDir, outFile, tag string) error {
 		return err
 	}
 	return os.WriteFile(outFile, archive, 0o644)
+}
+
+var (
+	maintainerField = regexp.MustCompile(`(?m)^Maintainer: .+ <(.+@.+)>$`)
+	// reservedDomain matches an address in a domain that cannot receive mail (RFC 2606).
+	reservedDomain = regexp.MustCompile(`(?i)[@.](invalid|test|localhost|example(\.(com|net|org))?)$`)
+)
+
+// buildTaggedRelease is buildRelease for a release that will be published. Unlike a rehearsal, it
+// must have addresses that work for its users.
+func buildTaggedRelease(sourceDir, outDir string, targets []string, gitTag string, to destination) error {
+	repository, err := findInFile(sourceDir, "go.mod", moduleDirective)
+	if err != nil {
+		return err
+	}
+	if repository != to.repository {
+		return fmt.Errorf(`the module path is github.com/%s, so "go install" would fail for a release of %s: run "make rename REPOSITORY=%[2]s", and commit the result`, repository, to.repository)
+	}
+	maintainer, err := findInFile(sourceDir, "deploy/debian/control", maintainerField)
+	if err != nil {
+		return err
+	}
+	if reservedDomain.MatchString(maintainer) {
+		return fmt.Errorf("%s in deploy/debian/control is a placeholder: replace it with the maintainer's address", maintainer)
+	}
+	return buildRelease(sourceDir, outDir, targets, gitTag, to)
 }
 
 // buildRelease writes the artifacts for all targets, given as "OS/ARCH", to outDir. It fails if
@@ -189,7 +216,7 @@ func (b *builder) writeChecksums() error {
 func checkGitTag(tag, fullVersion string) error {
 	version, metadata, _ := strings.Cut(fullVersion, "+")
 	if tag != "v"+version {
-		return fmt.Errorf("the tag is %s, but Release in node/version.go is %s: tag this commit v%[2]s, or change Release", tag, version)
+		return fmt.Errorf("the tag is %s, but Release in node/version.go is %s: tag this commit v%[2]s, or run \"make version TAG=%[1]s\"", tag, version)
 	}
 	if metadata == "" {
 		return fmt.Errorf("the binary does not know its commit, so the source may differ from %s: build in a Git clone", tag)
