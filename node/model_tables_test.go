@@ -42,7 +42,9 @@ var (
 // failover, which that test does not have.
 func TestTablesMatchModel(t *testing.T) {
 	race.SkipSlow(t)
-	effort.Require(t, effort.Full)
+	if *singleSeed == 0 {
+		effort.Require(t, effort.Full)
+	}
 	for i, c := range []struct {
 		name  string
 		setup []string

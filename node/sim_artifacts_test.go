@@ -52,6 +52,7 @@ func TestFailedSimulationKeepsItsFiles(t *testing.T) {
 	child.Env = append(os.Environ(), childVariable+"=1", artifacts.Variable+"="+parent)
 	output, err := child.CombinedOutput()
 	require.Error(t, err, "%s", output)
+	assert.Contains(t, string(output), "make replay RUN="+t.Name()+" SEED=7 ")
 
 	printed := regexp.MustCompile(`the whole history and log are in (.+)`).FindAllSubmatch(output, -1)
 	require.Len(t, printed, 2, "%s", output)
@@ -85,7 +86,7 @@ func failSimulations(t *testing.T) {
 		runScript(t, 1, script)
 		t.Fatal("fails on purpose")
 	})
-	t.Run("function", func(t *testing.T) {
+	t.Run("function/seed=7", func(t *testing.T) {
 		simulatedAPI(t, func(a *apiTest) {
 			a.do(script...)
 			for i := range 10_000 {

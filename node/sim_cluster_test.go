@@ -14,6 +14,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -225,13 +226,23 @@ func newSimulation(dir string, seed uint64) *simulation {
 	}
 }
 
+// seedInName finds the seed in the name of a subtest.
+var seedInName = regexp.MustCompile(`/seed[=_](\d+)$`)
+
 // simulated runs a test with a simulation of its own, in virtual time. If the test fails, the
 // simulation's history and log are saved.
 func simulated(outer *testing.T, test func(t *testing.T, s *simulation)) {
 	defer acquireCPU()()
 	dir := simDir(outer)
+	outer.Cleanup(func() {
+		if match := seedInName.FindStringSubmatch(outer.Name()); match != nil && outer.Failed() {
+			outer.Log(howToRepeat(outer, match[1]))
+		}
+	})
 	synctest.Test(outer, func(t *testing.T) {
+		end := beginRun(t)
 		s := newSimulation(dir, 1)
+		defer end(s)
 		defer func() {
 			assert.NoError(t, s.close())
 			keepIfFailed(outer, s.files())
@@ -928,7 +939,7 @@ func simDir(t interface {
 },
 ) string {
 	base := "/dev/shm"
-	if _, err := os.Stat(base); err != nil {
+	if _, err := os.Stat(base); err != nil || replaying { // each replay has its own TMPDIR
 		base = ""
 	}
 	dir, err := os.MkdirTemp(base, "rondo-sim-")

@@ -29,7 +29,6 @@ func TestGrayFaults(t *testing.T) {
 	for seed := first; seed < first+count; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			withAPI(t, nil, func(t *testing.T, a *apiTest) {
-				t.Logf("to repeat: go test ./node -run 'TestGrayFaults$' -v -count=5 -seed=%d", seed)
 				r := newGrayRun(a, seed)
 				r.setUp(3 + r.random.IntN(2)*r.random.IntN(3))
 				for range 2 {

@@ -52,7 +52,6 @@ func TestProgress(t *testing.T) {
 				a.s.random = rand.New(rand.NewPCG(seed, 1))
 				r := &progressRun{apiTest: a, plan: newProgressPlan(seed)}
 				t.Logf("%+v", r.plan)
-				t.Logf("to repeat: go test ./node -run 'TestProgress$' -v -count=5 -seed=%d", seed)
 				r.run()
 			})
 		})

@@ -35,6 +35,13 @@ var (
 	shorten    = flag.Bool("shrink", true, "look for the shortest script that still fails")
 )
 
+// Under "make replay", sim_replay_test.go changes these.
+var (
+	replaying bool
+	// beginRun is called in the bubble before a simulation is created, and end after it is closed.
+	beginRun = func(*testing.T) (end func(*simulation)) { return func(*simulation) {} }
+)
+
 // simRun is the result of running a script.
 type simRun struct {
 	script   []string
@@ -114,9 +121,11 @@ func tryScript(t *testing.T, seed uint64, script []string) *simRun {
 	})
 	defer stuck.Stop()
 	r := &simRun{script: script}
-	synctest.Test(t, func(*testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
+		end := beginRun(t)
 		s := newSimulation(dir, seed)
+		defer end(s)
 		running.Store(s)
 		for _, line := range script {
 			out, err := s.run(line)
@@ -214,10 +223,22 @@ func explain(t *testing.T, seed uint64, script []string, r *simRun) string {
 		}
 	}
 	fmt.Fprintf(&b, "\nthe last of what the nodes logged:\n%s\n", r.log)
-	test, _, _ := strings.Cut(t.Name(), "/")
-	fmt.Fprintf(&b, "\nrun it again (the seed fixes script and clients, not the order of goroutines; hence the count):\n")
-	fmt.Fprintf(&b, "  go test ./node -run '%s$' -count=20 -seed=%d\n", test, seed)
+	b.WriteString(howToRepeat(t, fmt.Sprint(seed)))
 	return b.String()
+}
+
+// howToRepeat returns the commands that may show the failure of a seed again.
+func howToRepeat(t *testing.T, seed string) string {
+	if replaying {
+		return "" // make replay prints the exact command
+	}
+	test, _, _ := strings.Cut(t.Name(), "/")
+	return fmt.Sprintf(`
+run it again (the seed fixes faults and clients, not the order of goroutines; hence the count):
+  RONDO_EFFORT=%[3]v go test ./node -run '%[1]s$' -count=20 -seed=%[2]s
+or look for a SCHEDULE that fails, which then replays exactly:
+  make replay RUN=%[1]s SEED=%[2]s SCHEDULES=20 EFFORT=%[3]v
+`, test, seed, effort.Current())
 }
 
 // seedRange returns the seeds that a test simulates. cost is the cost of one of its seeds, in seeds
