@@ -107,13 +107,14 @@ fmt: ## format the Go code
 .PHONY: vet
 vet: ## check formatting, and run go vet
 	@files=$$($(TOOL) gofumpt -l .); if [ -n "$$files" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$files"; exit 1; fi
-	$(GO) vet -tags system ./...
+	$(GO) vet -tags system,replay ./...
 
 .PHONY: lint
 lint: vet lint-js ## check formatting, go vet, staticcheck, types on macOS and Windows, the Helm chart, JavaScript
-	$(TOOL) staticcheck -tags system ./...
+	$(TOOL) staticcheck -tags system,replay ./...
 	$(GO) -C internal/tools run ./typecheck ../.. darwin windows
 	$(GO) -C internal/tools/kubernetes test -count=1 -vet=off .
+	$(GO) -C internal/tools vet ./replay
 	$(GO) -C internal/test/browser vet .
 	$(GO) -C internal/test/dynamodb vet .
 	$(GO) -C internal/test/openapi vet ./...
@@ -165,6 +166,14 @@ soak: ## mixed workloads under faults for DURATION, with results in bin/soak; ne
 stress: ## find flaky tests: run tests COUNT times with random pauses; select them with PACKAGES, RUN, TAGS=system, EFFORT=full
 	$(GO) -C internal/tools build -o '$(CURDIR)/bin/stall' ./stall
 	RONDO_EFFORT=$(EFFORT) $(GO) test -tags '$(TAGS)' -count=$(COUNT) -vet=off -p 4 -timeout $(TIMEOUT) -exec '"$(CURDIR)/bin/stall" -max $(PAUSE)' -run '$(value RUN)' $(PACKAGES)
+
+.PHONY: replay replay-check
+replay: ## simulations that repeat exactly: RUN=TestSimulation SEED=17, or SEEDS=N FIRST=K; SCHEDULE=K or SCHEDULES=N reorders goroutines
+replay-check: ## like replay, but run each seed twice and compare
+replay replay-check:
+	$(GO) -C internal/tools build -o '$(CURDIR)/bin/replayer' ./replay
+	bin/replayer -go '$(GO)' -run '$(value RUN)' -effort $(EFFORT) -seed $(or $(SEED),$(FIRST),1) -seeds $(or $(SEEDS),1) \
+		-schedule $(or $(SCHEDULE),1) -schedules $(or $(SCHEDULES),1) -out '$(or $(TEST_ARTIFACTS),bin)/replay' $(if $(filter replay-check,$@),-check)
 
 ## Parts of test-full
 
