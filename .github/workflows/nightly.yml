@@ -24,6 +24,10 @@ jobs:
           # The time selects seeds that have never been run. The log shows the seed of a failure.
           - name: simulation
             command: make sim SEEDS=500 FIRST="$(date +%s)" TIMEOUT=5h
+          - name: replay
+            command: make replay SEEDS=100 FIRST="$(date +%s)"
+          - name: exactness of replay
+            command: make replay-check SEEDS=5 FIRST="$(date +%s)"
           - name: upgrade
             command: make upgrade-test
           - name: vulnerabilities
