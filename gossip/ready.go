@@ -101,7 +101,7 @@ func (m *Membership) describeUnreachable() string {
 		text = "; large packets to or from " + m.table.namesOf(lossy) + " are lost: check the MTU of the network interfaces and tunnels between the nodes"
 	}
 	if len(incompatible) > 0 {
-		text += "; this node has no protocol version in common with " + m.table.namesOf(incompatible) + ": " + IncompatibleAdvice
+		text += "; this node has no protocol version in common with " + m.table.namesOf(incompatible) + ": " + m.IncompatibleAdvice(incompatible...)
 	}
 	if len(silent) > 0 {
 		text += "; no response from " + m.table.addressesOf(silent) + unreachableAdvice
@@ -109,9 +109,18 @@ func (m *Membership) describeUnreachable() string {
 	return text
 }
 
-// IncompatibleAdvice says what to do about nodes that are Incompatible. Going back is no remedy, because the
-// older build may not open a data directory that the newer one has used.
-const IncompatibleAdvice = "stop all nodes that run the older build, even if safe-to-stop refuses, and start them with the newer one; requests fail meanwhile"
+// IncompatibleAdvice says what to do about nodes that are Incompatible with this one.
+func (m *Membership) IncompatibleAdvice(others ...ring.NodeID) string {
+	isInRing := func(id ring.NodeID) bool {
+		n, _ := m.Node(id)
+		return n.Member || n.Joining
+	}
+	if !isInRing(m.config.Self) || !slices.ContainsFunc(others, isInRing) {
+		return "start the nodes that are not in the ring with the build of the others, and an empty data directory"
+	}
+	// Going back is no remedy, because the older build may not open a data directory that the newer one has used.
+	return "stop all nodes that run the older build, even if safe-to-stop refuses, and start them with the newer one; requests fail meanwhile"
+}
 
 // unreachableAdvice says what to do about nodes that do not respond.
 const unreachableAdvice = ": if they are running, check the network, or start them with an --advertise address (RONDO_ADVERTISE) that this node can reach; if their addresses have changed, restart this node with the new ones in --join (RONDO_JOIN)"

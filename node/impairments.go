@@ -200,7 +200,7 @@ func (in *instance) ownedRecoveringGroups(layout *ring.Layout) []ring.ReplicaGro
 // may not know that themselves. isChecked says whether enough is known about the MTU of a link.
 func (in *instance) observedImpairments(isChecked func(ring.NodeID) bool) (observed []api.Impairment) {
 	for _, n := range in.members.Nodes() {
-		isPeer := n.ID != in.store.NodeID() && (n.Member || n.Joining)
+		isPeer := n.ID != in.store.NodeID() && (n.Member || n.Joining || n.Incompatible) // the last cannot join, and health must say why
 		isUsable := n.Health == gossip.Alive && isChecked(n.ID)
 		if !isPeer || isUsable {
 			continue
@@ -223,7 +223,7 @@ func (in *instance) observedImpairments(isChecked func(ring.NodeID) bool) (obser
 			impairment.Message = "it went offline after a disk error, and returns once it can open its store; see its log" + diskAdvice
 		case n.Incompatible:
 			impairment.Cause = api.CauseIncompatible
-			impairment.Message = "they have no protocol version in common; " + gossip.IncompatibleAdvice
+			impairment.Message = "they have no protocol version in common; " + in.members.IncompatibleAdvice(n.ID)
 		case n.LosesLargePackets:
 			impairment.Cause = api.CauseLargePacketsLost
 			impairment.Message = "only small requests can succeed; check the MTU of the network interfaces and tunnels between the nodes"

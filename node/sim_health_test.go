@@ -194,21 +194,45 @@ func TestClosedPeerPorts(t *testing.T) {
 	})
 }
 
+const stopOlderNodes = "stop all nodes that run the older build"
+
+func useIncompatibleBuild(c *Config) {
+	adjust := c.machine.adjust
+	c.machine.adjust = func(part any) {
+		adjust(part)
+		switch config := part.(type) {
+		case *gossip.Config:
+			config.Version = "99.0.0"
+		case *peer.Config:
+			config.OnlyVersion = peer.ProtocolMax + 1
+		}
+	}
+}
+
+// A node without data is no reason to stop a cluster.
+func TestNewNodeWithoutCommonProtocol(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.s.configureNode = useIncompatibleBuild
+		a.do("start n4", "wait 40s")
+		for _, response := range []apiResponse{
+			a.callPath("n4", http.MethodGet, "/readyz", ""),
+			a.call("n2", http.MethodGet, "cluster/health", ""),
+			a.call("n2", http.MethodPost, "cluster/ring", `{"add":["n4"]}`),
+		} {
+			assert.Contains(t, response.Body, "no protocol version in common")
+			assert.Contains(t, response.Body, "an empty data directory")
+			assert.NotContains(t, response.Body, stopOlderNodes)
+			assert.NotContains(t, response.Body, "RONDO_ADVERTISE")
+		}
+		assert.Equal(t, health.Healthy, a.healthSeenBy("n2").Status)
+		a.ok("n2", http.MethodGet, "cluster/safe-to-stop?node=n1", "")
+	})
+}
+
 func TestUpgradeWithoutCommonProtocol(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
 		a.ok("n1", http.MethodPut, "kv/orders/1?w=all", "1")
-		a.s.configureNode = func(c *Config) {
-			adjust := c.machine.adjust
-			c.machine.adjust = func(part any) {
-				adjust(part)
-				switch config := part.(type) {
-				case *gossip.Config:
-					config.Version = "99.0.0"
-				case *peer.Config:
-					config.OnlyVersion = peer.ProtocolMax + 1
-				}
-			}
-		}
+		a.s.configureNode = useIncompatibleBuild
 		a.do("drain n1", "wait 20s", "start n1", "wait 30s")
 
 		for name, want := range map[string]string{
@@ -217,15 +241,18 @@ func TestUpgradeWithoutCommonProtocol(t *testing.T) {
 		} {
 			message := a.healthSeenBy(name).Message
 			assert.Contains(t, message, want)
-			assert.Contains(t, message, gossip.IncompatibleAdvice)
+			assert.Contains(t, message, stopOlderNodes)
 			assert.NotContains(t, message, "RONDO_ADVERTISE")
 		}
-		a.wantOnlyWarning(api.WarningVersionMismatch, gossip.IncompatibleAdvice, "n1")
+		a.wantOnlyWarning(api.WarningVersionMismatch, stopOlderNodes, "n1")
 		readiness := a.callPath("n1", http.MethodGet, "/readyz", "").Body
 		assert.Contains(t, readiness, "no protocol version in common with n2, n3")
 		assert.NotContains(t, readiness, "check the network")
 
-		a.do("drain n2", "drain n3", "wait 20s", "start n2", "start n3", "wait 30s")
+		a.do("drain n3", "wait 20s")
+		assert.Contains(t, a.healthSeenBy("n2").Message, "bring n3 back")
+
+		a.do("drain n2", "wait 20s", "start n2", "start n3", "wait 30s")
 		a.wantHealthyWithoutWarnings()
 		a.ok("n1", http.MethodGet, "kv/orders/1?r=all", "")
 

@@ -31,18 +31,19 @@ func (m topologyMembership) Nodes() []topology.Node {
 	out := make([]topology.Node, 0, len(seen))
 	for _, n := range seen {
 		out = append(out, topology.Node{
-			ID:          n.ID,
-			Name:        n.Name,
-			Region:      n.Region,
-			Zone:        n.Zone,
-			Weight:      n.Weight,
-			Alive:       n.Health != gossip.Dead,
-			Unreachable: n.Health == gossip.Unreachable,
-			DeadFor:     n.DeadFor,
-			Draining:    n.Draining,
-			DiskFailed:  n.DiskFailed,
-			WantsToJoin: n.WantsToJoin,
-			Ring:        n.LayoutVersion,
+			ID:           n.ID,
+			Name:         n.Name,
+			Region:       n.Region,
+			Zone:         n.Zone,
+			Weight:       n.Weight,
+			Alive:        n.Health != gossip.Dead,
+			Unreachable:  n.Health == gossip.Unreachable,
+			Incompatible: n.Incompatible,
+			DeadFor:      n.DeadFor,
+			Draining:     n.Draining,
+			DiskFailed:   n.DiskFailed,
+			WantsToJoin:  n.WantsToJoin,
+			Ring:         n.LayoutVersion,
 		})
 	}
 	return out

@@ -363,8 +363,11 @@ func (e *evaluation) describeRemedy(down []string) string {
 	// A region stays unreachable while a rebuild replaces its members, and needs no failover then.
 	isDroppingMembers := len(e.awaited) < len(e.Down)
 	isAboutMajority := e.majorityMessage != "" && (isDroppingMembers || !e.regions.isAnyPrimaryUnreachable())
+	hasIncompatible := len(nodesWith(e.Impairments, api.CauseIncompatible)) > 0 // they need no rebuild or failover
 	switch {
-	case len(nodesWith(e.Impairments, api.CauseIncompatible)) > 0: // they need no rebuild or failover
+	case hasIncompatible && len(down) > 0:
+		return "bring " + humanize.AndList(down) + " back, and run the same version on all nodes"
+	case hasIncompatible:
 		return "run the same version on all nodes"
 	case isAboutMajority && len(e.fullDisks) > 0: // a full disk can block a rebuild
 		return "first enlarge each full volume, or delete other files on it; " + e.majorityMessage

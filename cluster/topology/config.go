@@ -229,6 +229,7 @@ type Node struct {
 	Alive        bool          // according to gossip
 	DeadFor      time.Duration // 0 if it is alive, or dead since an unknown time
 	Unreachable  bool          // alive, but this node cannot connect to it, so it counts in no quorum
+	Incompatible bool          // Unreachable, because the two have no protocol version in common
 	Unresponsive bool          // alive, but misses progress polls, even if connected; set by snapshotView
 	Draining     bool          // shutting down
 	DiskFailed   bool          // it has left because of its disk

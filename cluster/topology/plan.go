@@ -348,9 +348,14 @@ func (s *planner) addRefusals(change *resolvedChange, c api.RingChange) {
 	// Gossip uses another port, so a live node may still be unreachable for replication.
 	probed := s.probeReports != nil
 	for _, id := range slices.Sorted(maps.Keys(change.after)) {
-		if probed && !s.responded(id) && !s.inLayout(id) {
-			change.addRefusal("%s does not respond on its replica port: open that port to the members, or correct its --peer (RONDO_PEER) and --advertise (RONDO_ADVERTISE)", change.after[id].Name)
+		if !probed || s.responded(id) || s.inLayout(id) {
+			continue
 		}
+		if s.node(id).Incompatible {
+			change.addRefusal("%s has no protocol version in common with this node: start it with the members' build, and an empty data directory", change.after[id].Name)
+			continue
+		}
+		change.addRefusal("%s does not respond on its replica port: open that port to the members, or correct its --peer (RONDO_PEER) and --advertise (RONDO_ADVERTISE)", change.after[id].Name)
 	}
 
 	if s.automatic {
