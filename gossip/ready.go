@@ -115,8 +115,11 @@ func (m *Membership) IncompatibleAdvice(others ...ring.NodeID) string {
 		n, _ := m.Node(id)
 		return n.Member || n.Joining
 	}
-	if !isInRing(m.config.Self) || !slices.ContainsFunc(others, isInRing) {
-		return "start the nodes that are not in the ring with the build of the others, and an empty data directory"
+	if !isInRing(m.config.Self) {
+		others = []ring.NodeID{m.config.Self}
+	}
+	if !slices.ContainsFunc(others, isInRing) {
+		return "start " + m.table.namesOf(others) + " with the members' build"
 	}
 	// Going back is no remedy, because the older build may not open a data directory that the newer one has used.
 	return "stop all nodes that run the older build, even if safe-to-stop refuses, and start them with the newer one; requests fail meanwhile"

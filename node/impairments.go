@@ -237,7 +237,12 @@ func (in *instance) observedImpairments(isChecked func(ring.NodeID) bool) (obser
 
 // knownImpairments lists the impairments of all nodes, as far as this one knows them without asking.
 func (in *instance) knownImpairments() []api.Impairment {
-	return append(in.impairments(), in.observedImpairments(in.client.HasCheckedMTU)...)
+	// A node without a ring would otherwise raise an alert for each member with which it is incompatible.
+	observed := slices.DeleteFunc(in.observedImpairments(in.client.HasCheckedMTU), func(impairment api.Impairment) bool {
+		n, _ := in.members.Node(ring.NodeID(impairment.NodeID))
+		return !n.Member && !n.Joining
+	})
+	return append(in.impairments(), observed...)
 }
 
 // checkImpairments is knownImpairments for safe-to-stop, which must not rely on an old check of a link.

@@ -220,10 +220,11 @@ func TestNewNodeWithoutCommonProtocol(t *testing.T) {
 			a.call("n2", http.MethodPost, "cluster/ring", `{"add":["n4"]}`),
 		} {
 			assert.Contains(t, response.Body, "no protocol version in common")
-			assert.Contains(t, response.Body, "an empty data directory")
+			assert.Regexp(t, "start (n4|it) with the members. build", response.Body)
 			assert.NotContains(t, response.Body, stopOlderNodes)
 			assert.NotContains(t, response.Body, "RONDO_ADVERTISE")
 		}
+		assert.NotContains(t, a.callPath("n4", http.MethodGet, "/metrics", "").Body, `cause="incompatible"`)
 		assert.Equal(t, health.Healthy, a.healthSeenBy("n2").Status)
 		a.ok("n2", http.MethodGet, "cluster/safe-to-stop?node=n1", "")
 	})

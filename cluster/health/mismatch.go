@@ -67,22 +67,31 @@ func mismatchWarnings(members []api.Member, reports []Report) (warnings []api.Wa
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningVersionMismatch,
 			Nodes:   versions.outliers(),
-			Message: "The version is " + versions.describe() + ": " + upgradeAdvice(reports),
+			Message: "The version is " + versions.describe() + ": " + upgradeAdvice(members, reports),
 		})
 	}
 	return warnings
 }
 
-// upgradeAdvice says what to do about nodes with different versions.
-func upgradeAdvice(reports []Report) string {
+// upgradeAdvice says what to do about nodes with different versions. Two incompatible members matter more
+// than a node outside the ring.
+func upgradeAdvice(members []api.Member, reports []Report) string {
+	isInRing := func(id string) bool {
+		return slices.ContainsFunc(members, func(m api.Member) bool { return m.ID == id && m.State != "none" })
+	}
+	advice := "finish the upgrade, one node at a time."
 	for _, report := range reports {
 		for _, observed := range report.Observed {
-			if observed.Cause == api.CauseIncompatible {
-				return observed.Message + "."
+			if observed.Cause != api.CauseIncompatible {
+				continue
+			}
+			advice = observed.Message + "."
+			if isInRing(report.ID) && isInRing(observed.NodeID) {
+				return advice
 			}
 		}
 	}
-	return "finish the upgrade, one node at a time."
+	return advice
 }
 
 // valueGroups holds the names of nodes by their value of one property.

@@ -352,7 +352,7 @@ func (s *planner) addRefusals(change *resolvedChange, c api.RingChange) {
 			continue
 		}
 		if s.node(id).Incompatible {
-			change.addRefusal("%s has no protocol version in common with this node: start it with the members' build, and an empty data directory", change.after[id].Name)
+			change.addRefusal("%s has no protocol version in common with this node: start it with the members' build", change.after[id].Name)
 			continue
 		}
 		change.addRefusal("%s does not respond on its replica port: open that port to the members, or correct its --peer (RONDO_PEER) and --advertise (RONDO_ADVERTISE)", change.after[id].Name)
