@@ -171,6 +171,7 @@ stress: ## find flaky tests: run tests COUNT times with random pauses; select th
 replay: ## simulations that repeat exactly: RUN=TestSimulation SEED=17, or SEEDS=N FIRST=K; SCHEDULE=K or SCHEDULES=N reorders goroutines
 replay-check: ## like replay, but run each seed twice and compare
 replay replay-check:
+	@$(if $(filter command%,$(origin RONDO_EFFORT) $(origin TIMEOUT)),echo '$@ takes EFFORT instead of RONDO_EFFORT and has no TIMEOUT' >&2; exit 1)
 	$(GO) -C internal/tools build -o '$(CURDIR)/bin/replayer' ./replay
 	bin/replayer -go '$(GO)' -run '$(value RUN)' -effort $(EFFORT) -seed $(or $(SEED),$(FIRST),1) -seeds $(or $(SEEDS),1) \
 		-schedule $(or $(SCHEDULE),1) -schedules $(or $(SCHEDULES),1) -out '$(or $(TEST_ARTIFACTS),bin)/replay' $(if $(filter replay-check,$@),-check)

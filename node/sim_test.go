@@ -232,7 +232,10 @@ func howToRepeat(t *testing.T, seed string) string {
 	if replaying {
 		return "" // make replay prints the exact command
 	}
-	test, _, _ := strings.Cut(t.Name(), "/")
+	test := t.Name()
+	if seedInName.MatchString(test) { // otherwise the name of the subtest selects the script
+		test, _, _ = strings.Cut(test, "/")
+	}
 	return fmt.Sprintf(`
 run it again (the seed fixes faults and clients, not the order of goroutines; hence the count):
   RONDO_EFFORT=%[3]v go test ./node -run '%[1]s$' -count=20 -seed=%[2]s

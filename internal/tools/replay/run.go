@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -111,8 +112,11 @@ func (r run) execute(ctx context.Context, suffix string, flags ...string) (_ *re
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
+	if limited.Err() != nil {
+		failure = fmt.Errorf("did not end within %v", runLimit)
+	}
 	if failure != nil {
-		failure = fmt.Errorf("%w\n%s\nto replay it exactly: make replay %v", failure, printed, r)
+		failure = fmt.Errorf("%w\n%s\nto replay it exactly, with %s on %s/%s: make replay %v", failure, printed, runtime.Version(), runtime.GOOS, runtime.GOARCH, r)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "output.txt"), printed, 0o644); err != nil {
 		return nil, errors.Join(failure, err)
