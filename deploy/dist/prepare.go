@@ -81,7 +81,7 @@ func nameFirstSection(changelog, version string, date time.Time) (string, error)
 	heading := sectionHeading.FindString(changelog)
 	isHistory := finalHeading.MatchString(heading) && !versionHeading(version).MatchString(heading)
 	if heading == "" || isHistory {
-		return "", errors.New(`CHANGELOG.md has no new section: list the changes under "## Unreleased", above the last release`)
+		return "", errors.New(`CHANGELOG.md has no new section: list the changes under "## Unreleased", above the last release; if that was never tagged, remove the date from its heading instead`)
 	}
 	before, after, _ := strings.Cut(changelog, "\n"+heading)
 	if versionHeading(version).MatchString(after) {
