@@ -233,7 +233,7 @@ func howToRepeat(t *testing.T, seed string) string {
 		return "" // make replay prints the exact command
 	}
 	test := t.Name()
-	if seedInName.MatchString(test) { // otherwise the name of the subtest selects the script
+	if seedInName.MatchString(test) || strings.Contains(test, "/seeds") { // otherwise the name of the subtest selects the script
 		test, _, _ = strings.Cut(test, "/")
 	}
 	return fmt.Sprintf(`
