@@ -211,10 +211,12 @@ RACE = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test $(RA
 race-compile:
 	CGO_ENABLED=1 $(GO) list $(RACE_FLAGS) -test -export $(RACE_PACKAGES) > /dev/null
 
+# A failure ends with the first frames of each race, because the reports can be far up in a long log.
 .PHONY: race
 race: ## the quick tests under the race detector
 	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
 	$(RACE) 2>&1 | tee "$$log" || { \
+		awk '/^WARNING: DATA RACE|^(Previous )?([Aa]tomic )?([Rr]ead|[Ww]rite) at 0x/ {lines = 13} lines-- > 0' "$$log"; \
 		grep -qE '^ThreadSanitizer: CHECK failed|^SIGSEGV: segmentation violation' "$$log" || exit 1; \
 		if grep -qE -e '--- FAIL|DATA RACE|^panic:|^fatal error:' "$$log"; then exit 1; fi; \
 		echo "The race detector itself crashed (go.dev/issue/78156). Running the unfinished packages again."; \
