@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -828,7 +827,10 @@ func (v modelValue) equals(got api.Value) bool {
 	}
 	want, _ := parseObject(v.data)
 	object, _ := parseObject(string(got.Data))
-	return reflect.DeepEqual(object, want)
+	// reflect.DeepEqual would put more pointers into a map than "make replay" allows. Marshal sorts the fields.
+	wantText, wantErr := json.Marshal(want)
+	text, err := json.Marshal(object)
+	return wantErr == nil && err == nil && string(text) == string(wantText)
 }
 
 func describeValues(values []api.Value) (out []string) {
