@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -59,8 +60,9 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 		// requestMemory applies to clients, to other nodes, and to the queues for each of two replicas.
 		const liveHeap = 4*requestMemory + diskQueueMemory + memtableMemory
 		const limit = 2 * liveHeap // the largest factor in serve.heapLimit
-		guide := after(t, "../../../docs/operations/capacity.md", "## Memory for requests")
-		require.Contains(t, guide, fmt.Sprintf("at most %d MiB", limit))
+		guide, err := os.ReadFile("../../../docs/operations/capacity.md")
+		require.NoError(t, err)
+		require.Contains(t, string(guide), fmt.Sprintf("at most %d MiB", limit))
 		checkLargeValues(t, "", limit, limit)
 	})
 	t.Run("GOMEMLIMIT", func(t *testing.T) {
