@@ -21,7 +21,7 @@ func (r heavyRun) title() string {
 // mergeHeavyRuns keeps the saved runs that were not measured again, unless they are those of another
 // build. Either part may be nil.
 func mergeHeavyRuns(measured, saved *part[heavyRun]) *part[heavyRun] {
-	if measured == nil || saved == nil || measured.Setting.Rondo != saved.Setting.Rondo {
+	if measured == nil || saved == nil || !canShareTable(measured.Setting.Rondo, saved.Setting.Rondo) {
 		return cmp.Or(measured, saved)
 	}
 	compare := func(a, b heavyRun) int {
@@ -31,6 +31,13 @@ func mergeHeavyRuns(measured, saved *part[heavyRun]) *part[heavyRun] {
 	slices.SortStableFunc(runs, compare)
 	runs = slices.CompactFunc(runs, func(a, b heavyRun) bool { return compare(a, b) == 0 })
 	return &part[heavyRun]{Setting: measured.Setting, Runs: runs}
+}
+
+// canShareTable reports whether a table that names the measured version may keep rows of the saved one.
+// Saving modifies the working tree, so the next build of the same commit is dirty. That build keeps the
+// rows, and its table says "dirty". A table that names a clean commit has no rows of a dirty build.
+func canShareTable(measured, saved string) bool {
+	return measured == saved || measured == saved+".dirty"
 }
 
 // newTrafficTable returns a table whose first columns are followed by those of trafficRun.cells.

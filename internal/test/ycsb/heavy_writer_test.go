@@ -22,6 +22,20 @@ func TestHeavyRunsOfAnotherBuildAreDropped(t *testing.T) {
 	assert.Equal(t, measured, mergeHeavyRuns(measured, saved))
 }
 
+func TestHeavyRunsSurviveADirtyBuildOfTheirCommit(t *testing.T) {
+	saved := &part[heavyRun]{Setting: setting{Rondo: "0.1.0+aaaa"}, Runs: []heavyRun{{Nodes: 1, Load: "1mib"}}}
+	measured := &part[heavyRun]{Setting: setting{Rondo: "0.1.0+aaaa.dirty"}, Runs: []heavyRun{{Nodes: 3, Load: "1mib"}}}
+	merged := mergeHeavyRuns(measured, saved)
+	assert.Equal(t, []heavyRun{saved.Runs[0], measured.Runs[0]}, merged.Runs)
+	assert.Equal(t, "0.1.0+aaaa.dirty", merged.Setting.Rondo)
+}
+
+func TestCleanBuildDropsDirtyHeavyRuns(t *testing.T) {
+	saved := &part[heavyRun]{Setting: setting{Rondo: "0.1.0+aaaa.dirty"}, Runs: []heavyRun{{Nodes: 1, Load: "1mib"}}}
+	measured := &part[heavyRun]{Setting: setting{Rondo: "0.1.0+aaaa"}, Runs: []heavyRun{{Nodes: 3, Load: "1mib"}}}
+	assert.Equal(t, measured, mergeHeavyRuns(measured, saved))
+}
+
 func TestOnlyTheCurrentBuildFailsTheBenchmark(t *testing.T) {
 	r := results{HeavyWriter: &part[heavyRun]{Runs: []heavyRun{{Other: &trafficRun{FailedSmall: 1}}}}}
 	assert.False(t, r.hasFailedSmallRequests())
