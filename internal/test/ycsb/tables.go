@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -100,7 +99,7 @@ func (s setting) machineSentence() string {
 	if s.Etcd != "" {
 		versions += " and etcd " + s.Etcd
 	}
-	return fmt.Sprintf("Measured at commit %s on %s, on %d cores, with %s.\n", cmp.Or(commit, "(unknown)"), s.Date, s.Cores, versions)
+	return fmt.Sprintf("Measured at commit %s on %s, on %d cores, with %s.\n", commit, s.Date, s.Cores, versions)
 }
 
 // table builds a Markdown table.
