@@ -46,7 +46,7 @@ Usage, from the root of the repository:
   bin/ycsb [flags]
 
 Examples:
-  # Measure the default parts, and update the documentation after each. Takes about 21 minutes.
+  # Measure the default parts, and update the documentation after each. Takes about 30 minutes.
   bin/ycsb -save
 
   # Repeat one part, and keep the saved results of the others.
