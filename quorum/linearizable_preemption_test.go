@@ -319,6 +319,42 @@ func refusedWriteIsNotApplied(t *testing.T) {
 	}
 }
 
+// A new leader adopts a conditional write that only the old leader has stored. The old leader steps
+// down, and must report success: a second attempt would fail its condition because of the first.
+func TestDeposedLeaderReportsItsChosenWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newLinear(t, 3)
+		defer c.close()
+		owners := c.owners(key)
+		oldLeader := owners[0]
+		newLeader := owners[1]
+		c.setFates(func(from, to ring.NodeID, class string) fate {
+			if from == oldLeader.id && class == "write" {
+				return fate{delay: 50 * time.Millisecond}
+			}
+			// The new leader's majority has to include the old leader.
+			if from == newLeader.id && to != oldLeader.id && class == "prepare" {
+				return fate{delay: 10 * time.Millisecond}
+			}
+			return fate{}
+		})
+		ifMissing := WriteOptions{EmptyContext: true}
+
+		firstWrite := make(chan error, 1)
+		go func() {
+			_, err := oldLeader.coordinator.Put(t.Context(), key, text("ann"), ifMissing)
+			firstWrite <- err
+		}()
+		time.Sleep(20 * time.Millisecond)
+		_, refused := takeOver(t.Context(), newLeader, key, text("bob"), ifMissing)
+
+		assert.NoError(t, <-firstWrite)
+		require.NotNil(t, refused, "the second write must find the first")
+		assert.Equal(t, api.CodePreconditionFailed, refused.Code)
+		allShow(t, c, key, "ann")
+	})
+}
+
 // anyBallot has a write take over from whichever leader there is.
 const anyBallot = ^register.Ballot(0)
 
