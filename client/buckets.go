@@ -111,7 +111,7 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (delet
 		return 0, invalidArgument("the prefix is empty: to delete all keys, use DropBucket")
 	}
 	c = c.beginCall(ctx)
-	deadline, err := c.admit(ctx)
+	deadline, err := c.admit(ctx, 0)
 	if err != nil {
 		return 0, err
 	}

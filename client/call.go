@@ -41,12 +41,12 @@ func (c *Client) beginCall(ctx context.Context) *Client {
 
 // admit waits until the client may have another request in flight, and returns the deadline of its call.
 // Unless it fails, the caller must release the slot of limiters.requests.
-func (c *Client) admit(ctx context.Context) (deadline time.Time, err error) {
+func (c *Client) admit(ctx context.Context, bytes int) (deadline time.Time, err error) {
 	current := c.call
 	if current == nil {
 		current = new(c.newCall(ctx))
 	}
-	err = c.limiters.requests.acquire(ctx, current)
+	err = c.limiters.requests.acquire(ctx, current, bytes)
 	return current.deadline, err
 }
 

@@ -118,11 +118,11 @@ type idempotentWrite struct {
 // write can be retried and is still applied at most once.
 func (c *Client) doIdempotent(ctx context.Context, r Request, out api.Response) (err error) {
 	// The slot comes first, so that the idempotency key does not age in the queue.
-	deadline, err := c.admit(ctx)
+	held := &slot{limiter: &c.limiters.requests, bytes: uploadBytes(r.Body)}
+	deadline, err := c.admit(ctx, held.bytes)
 	if err != nil {
 		return err
 	}
-	held := &slot{limiter: &c.limiters.requests}
 	defer func() { held.release(err) }()
 	write := &idempotentWrite{sender: c.senders.acquire()}
 	defer c.senders.release(write.sender)

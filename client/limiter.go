@@ -10,6 +10,18 @@ import (
 	"github.com/rondodb/rondo/api"
 )
 
+// bytesPerSlot is the size above which a body is an upload. Uploads share this much for each slot: by default
+// 10 MiB, a little less than a node accepts from one user. It would receive more only to refuse it.
+const bytesPerSlot = 160 << 10
+
+// uploadBytes returns how much of a body counts toward the limit on uploads.
+func uploadBytes(body []byte) int {
+	if len(body) <= bytesPerSlot {
+		return 0
+	}
+	return len(body)
+}
+
 // limiters bound the sockets of a client. No request waits for a slot while it holds another, and none
 // holds one while the application's code runs, so calls cannot deadlock. Watches take no slot.
 type limiters struct {
@@ -20,22 +32,32 @@ type limiters struct {
 
 func newLimiters(slots int) *limiters {
 	return &limiters{
-		requests: limiter{free: slots},
+		requests: limiter{free: slots, maxBytes: bytesPerSlot * float64(max(slots, DefaultMaxInFlight))},
 		leases:   limiter{free: slots},
 		polls:    limiter{free: slots},
 	}
 }
 
-// limiter limits the requests in flight. It is safe for concurrent use.
+// limiter limits the requests in flight, and the bytes of the uploads among them. It is safe for concurrent use.
 type limiter struct {
 	mu         sync.Mutex
 	free       int       // slots
 	lastServed time.Time // when a node last served a request while others were waiting
 
-	// The queues hold a channel for each waiter. Calls that have started go first: otherwise, the write
+	// The queues hold *waiter. Calls that have started go first: otherwise, the write
 	// of an update would wait behind a whole burst, and its read would be out of date.
 	started list.List
 	fresh   list.List
+	uploads list.List // strictly in order, so that smaller ones cannot starve a large one
+
+	maxBytes  float64 // limit of bytes; a float, because MaxInFlight may be math.MaxInt
+	bytes     int     // of the uploads in flight
+	wasUpload bool    // the last waiter that got a slot
+}
+
+type waiter struct {
+	bytes   int // see uploadBytes
+	granted chan struct{}
 }
 
 // tryAcquire takes a slot if one is free.
@@ -50,13 +72,13 @@ func (l *limiter) tryAcquire() bool {
 }
 
 // acquire waits for a slot until ctx ends or the call has too little time left. If it returns nil, the
-// caller must call release.
-func (l *limiter) acquire(ctx context.Context, call *call) error {
+// caller must call release with the same bytes, which are 0 unless the request is an upload.
+func (l *limiter) acquire(ctx context.Context, call *call, bytes int) error {
 	if time.Until(call.deadline) <= 0 {
 		return notSentError(context.DeadlineExceeded)
 	}
-	if !l.tryAcquire() {
-		if err := l.wait(ctx, call); err != nil {
+	if bytes > 0 || !l.tryAcquire() {
+		if err := l.wait(ctx, call, bytes); err != nil {
 			return notSentError(err)
 		}
 	}
@@ -67,13 +89,13 @@ func (l *limiter) acquire(ctx context.Context, call *call) error {
 	return nil
 }
 
-func (l *limiter) wait(ctx context.Context, call *call) error {
+func (l *limiter) wait(ctx context.Context, call *call, bytes int) error {
 	if !call.hasDefaultLimit {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, maxWait(ctx, call.deadline, call.lastRound))
 		defer cancel()
 	}
-	granted, leave := l.enqueue(call)
+	granted, leave := l.enqueue(call, bytes)
 	for {
 		select {
 		case <-granted:
@@ -94,28 +116,28 @@ func (l *limiter) wait(ctx context.Context, call *call) error {
 
 // enqueue returns a channel that is closed when the call has a slot, and a function that gives up the
 // place in the queue, or that slot.
-func (l *limiter) enqueue(call *call) (granted chan struct{}, leave func()) {
+func (l *limiter) enqueue(call *call, bytes int) (granted chan struct{}, leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queue := &l.fresh
-	if call.hasStarted {
+	if bytes > 0 {
+		queue = &l.uploads
+	} else if call.hasStarted {
 		queue = &l.started
 	}
 	granted = make(chan struct{})
-	place := queue.PushBack(granted)
-	if l.free > 0 { // it was released a moment ago
-		l.free--
-		l.passOnLocked()
-	}
+	place := queue.PushBack(&waiter{bytes: bytes, granted: granted})
+	l.grantLocked()
 
 	return granted, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		select {
 		case <-granted:
-			l.passOnLocked()
+			l.passOnLocked(bytes)
 		default:
 			queue.Remove(place)
+			l.grantLocked() // the next upload may be smaller
 		}
 	}
 }
@@ -133,32 +155,56 @@ func (l *limiter) extend(call *call) {
 }
 
 // release frees the slot of a request that has ended with err, which may be nil.
-func (l *limiter) release(err error) {
+func (l *limiter) release(bytes int, err error) {
 	e, isRequestError := errors.AsType[*Error](err)
 	wasServed := err == nil || isRequestError && !e.isNodeFailure()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if wasServed && l.fresh.Len() > 0 {
+	if wasServed && l.fresh.Len()+l.uploads.Len() > 0 {
 		l.lastServed = time.Now()
 	}
-	l.passOnLocked()
+	l.passOnLocked(bytes)
 }
 
-// passOnLocked gives a slot to the next waiter, or frees it.
-func (l *limiter) passOnLocked() {
-	for _, queue := range [...]*list.List{&l.started, &l.fresh} {
-		if next := queue.Front(); next != nil {
-			close(queue.Remove(next).(chan struct{}))
+// passOnLocked gives a slot and its bytes to the next waiters, or frees them.
+func (l *limiter) passOnLocked(bytes int) {
+	l.free++
+	l.bytes -= bytes
+	l.grantLocked()
+}
+
+// grantLocked gives the free slots to waiters. Uploads and other requests take turns, so that neither starve.
+func (l *limiter) grantLocked() {
+	for l.free > 0 {
+		queue := &l.started
+		if queue.Len() == 0 {
+			queue = &l.fresh
+		}
+		if l.nextUploadFitsLocked() && (queue.Len() == 0 || !l.wasUpload) {
+			queue = &l.uploads
+		}
+		if queue.Len() == 0 {
 			return
 		}
+		next := queue.Remove(queue.Front()).(*waiter)
+		l.free--
+		l.bytes += next.bytes
+		l.wasUpload = next.bytes > 0
+		close(next.granted)
 	}
-	l.free++
+}
+
+// nextUploadFitsLocked reports whether an upload waits only for a slot. One that exceeds the limit runs alone.
+func (l *limiter) nextUploadFitsLocked() bool {
+	next := l.uploads.Front()
+	return next != nil && (l.bytes == 0 || float64(l.bytes+next.Value.(*waiter).bytes) <= l.maxBytes)
 }
 
 // slot is an acquired slot of a limiter, which its request gives up while it waits after overload.
 type slot struct {
 	limiter    *limiter
+	bytes      int // see uploadBytes
 	isReleased bool
 
 	// caller is set if the request outlives its caller's context. The wait after overload does not.
@@ -169,7 +215,7 @@ type slot struct {
 func (s *slot) release(err error) {
 	if !s.isReleased {
 		s.isReleased = true
-		s.limiter.release(err)
+		s.limiter.release(s.bytes, err)
 	}
 }
 
@@ -184,7 +230,7 @@ func (s *slot) waitOutOverload(ctx context.Context, deadline time.Time, refusal 
 		return false
 	}
 	queued := time.Now()
-	if s.limiter.acquire(ctx, &call{deadline: deadline, lastRound: refusal.roundTime}) != nil {
+	if s.limiter.acquire(ctx, &call{deadline: deadline, lastRound: refusal.roundTime}, s.bytes) != nil {
 		refusal.roundTime += time.Since(queued) // so that an update or a transaction gives up too
 		return false
 	}

@@ -79,7 +79,7 @@ func TestCallThatNeverLeftTheQueueIsNotApplied(t *testing.T) {
 		assert.Equal(t, api.NotApplied, e.Outcome)
 		assert.Equal(t, defaultTimeout, time.Since(began))
 
-		c.limiters.requests.release(nil)
+		c.limiters.requests.release(0, nil)
 		assert.NoError(t, put(t.Context(), c), "the slot must not go to the call that has left")
 	})
 }
@@ -212,4 +212,97 @@ func TestLargestTimeout(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	assert.NoError(t, put(t.Context(), c))
+}
+
+// acceptUpload takes a second to store a body.
+func acceptUpload(w http.ResponseWriter, r *http.Request) {
+	io.Copy(io.Discard, r.Body)
+	time.Sleep(time.Second)
+	io.WriteString(w, `{}`)
+}
+
+func upload(ctx context.Context, c *Client, mebibytes int) error {
+	_, err := c.Put(ctx, "b", "k", make([]byte, mebibytes<<20))
+	return err
+}
+
+func TestOrderOfUploads(t *testing.T) {
+	for name, test := range map[string]struct {
+		slots int
+		sizes []int // MiB
+		ends  []int // seconds
+	}{
+		"small calls pass":            {64, []int{4, 4, 4, 0}, []int{1, 1, 2, 1}},
+		"too large runs alone":        {64, []int{1, 16, 1, 1}, []int{1, 2, 3, 3}},
+		"turns for scarce slots":      {1, []int{1, 1, 1, 0, 0, 0}, []int{1, 3, 5, 2, 4, 6}},
+		"more slots allow more bytes": {128, []int{8, 8, 8}, []int{1, 1, 2}},
+		"largest limit":               {math.MaxInt, []int{8, 8}, []int{1, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := cluster(t, acceptUpload)
+				c.limiters = newLimiters(test.slots)
+				began := time.Now()
+				ends := make([]int, len(test.sizes))
+				var running sync.WaitGroup
+				for i, size := range test.sizes {
+					running.Go(func() {
+						assert.NoError(t, upload(t.Context(), c, size))
+						ends[i] = int(time.Since(began).Seconds())
+					})
+					synctest.Wait()
+				}
+				running.Wait()
+				assert.Equal(t, test.ends, ends)
+			})
+		})
+	}
+}
+
+func TestBurstOfChunksIsSentTwoAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, acceptUpload)
+		chunk := make([]byte, 4<<20)
+		began := time.Now()
+		var running sync.WaitGroup
+		for i := range 64 {
+			running.Go(func() {
+				_, err := c.With(Options{Once: i%2 == 0}).Put(t.Context(), "b", "k", chunk)
+				assert.NoError(t, err)
+			})
+		}
+		running.Wait()
+		assert.Equal(t, 32*time.Second, time.Since(began))
+	})
+}
+
+func TestCanceledUploadMakesWayForTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, acceptUpload)
+		go upload(t.Context(), c, 4)
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(500*time.Millisecond, cancel)
+		canceled := make(chan error, 1)
+		go func() { canceled <- upload(ctx, c, 8) }()
+		synctest.Wait()
+
+		began := time.Now()
+		require.NoError(t, upload(t.Context(), c, 4))
+		assert.Equal(t, 1500*time.Millisecond, time.Since(began))
+		var e *Error
+		require.ErrorAs(t, <-canceled, &e)
+		assert.Equal(t, api.NotApplied, e.Outcome)
+	})
+}
+
+func TestRetriedUploadReturnsItsBytesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			io.Copy(io.Discard, r.Body)
+			respond(503, `{"code":"overloaded","outcome":"not_applied"}`)(w, r)
+		})
+		require.Error(t, upload(t.Context(), c, 1))
+		assert.Zero(t, c.limiters.requests.bytes)
+	})
 }

@@ -254,7 +254,7 @@ func (l *Lock) admitCreation(ctx context.Context) (time.Time, error) {
 	if ctx.Err() != nil {
 		return time.Time{}, notSentError(context.Cause(ctx))
 	}
-	deadline, err := l.caller.admit(ctx)
+	deadline, err := l.caller.admit(ctx, 0)
 	if l.caller.timeout == 0 {
 		deadline = time.Now().Add(defaultTimeout) // not that of ctx, which the attempt may outlast
 	}
@@ -337,7 +337,7 @@ func (l *Lock) poll(ctx context.Context, r Request, held *api.Object) error {
 		return errTooManyPolls
 	}
 	err := l.client.Do(ctx, r, held)
-	polls.release(err)
+	polls.release(0, err)
 	return err
 }
 
@@ -405,10 +405,10 @@ func (l *Lock) updateIfUnchanged(ctx context.Context, deadline time.Time, r Requ
 // sendUntilAnswered retries a write after temporary errors, until the deadline.
 func (l *Lock) sendUntilAnswered(ctx context.Context, deadline time.Time, write *lockWrite) (err error) {
 	leases := &l.client.limiters.leases
-	if err := leases.acquire(ctx, &call{deadline: deadline}); err != nil {
+	if err := leases.acquire(ctx, &call{deadline: deadline}, 0); err != nil {
 		return err
 	}
-	defer func() { leases.release(err) }()
+	defer func() { leases.release(0, err) }()
 
 	for try := 1; ; try++ {
 		err := l.send(ctx, deadline, nil, write)

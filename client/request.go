@@ -109,11 +109,11 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) (err error
 		return c.sendRound(ctx, c.timeLimit()+wait, r, out)
 	}
 
-	until, err := c.admit(ctx)
+	held := &slot{limiter: &c.limiters.requests, bytes: uploadBytes(r.Body)}
+	until, err := c.admit(ctx, held.bytes)
 	if err != nil {
 		return err
 	}
-	held := &slot{limiter: &c.limiters.requests}
 	defer func() { held.release(err) }()
 	return c.retryOverloaded(ctx, until, held, func() error {
 		return c.sendRound(ctx, min(time.Until(until), c.timeLimit()), r, out)

@@ -164,7 +164,7 @@ class Cluster:
 
     async def send(self, request: Request, call: Call) -> Reply:
         """Wait for a slot, and send a request."""
-        with await self.pool().requests.acquire(call) as slot:
+        with await self.pool().requests.acquire(call, len(request.body or b"")) as slot:
             return await self.send_until_admitted(request, call, slot)
 
     async def send_until_admitted(self, request: Request, call: Call, slot: Slot) -> Reply:

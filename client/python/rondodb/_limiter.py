@@ -11,6 +11,9 @@ from ._runtime import Event, Runtime
 
 DEFAULT_TIMEOUT = 15.0
 _MAX_RESERVE = 2.0
+# A larger body is an upload. Uploads share this much for each slot: by default 10 MiB, a little
+# less than a node accepts from one user. It would receive more only to refuse it.
+_BYTES_PER_SLOT = 160 << 10
 
 
 @dataclass
@@ -39,7 +42,7 @@ class Call:
 
 
 class Limiter:
-    """Limits the requests in flight. It is safe for concurrent use."""
+    """Limits the requests in flight, and the bytes of uploads. It is safe for concurrent use."""
 
     def __init__(self, runtime: Runtime, slots: int) -> None:
         self._runtime = runtime
@@ -48,8 +51,13 @@ class Limiter:
         self._last_served = -math.inf  # when a node last served a request
         # Calls that have started go first: otherwise, the write of an update would wait behind a
         # whole burst, and its read would be out of date.
-        self._started: OrderedDict[Event, None] = OrderedDict()
-        self._fresh: OrderedDict[Event, None] = OrderedDict()
+        self._started: OrderedDict[Event, int] = OrderedDict()
+        self._fresh: OrderedDict[Event, int] = OrderedDict()
+        # With their sizes. Strictly in order, so that smaller ones cannot starve a large one.
+        self._uploads: OrderedDict[Event, int] = OrderedDict()
+        self._max_bytes = max(slots * _BYTES_PER_SLOT, 10 << 20)
+        self._bytes = 0  # of the uploads in flight
+        self._was_upload = False  # the last waiter that got a slot
 
     def try_acquire(self) -> "Slot | None":
         with self._mutex:
@@ -58,31 +66,34 @@ class Limiter:
             self._free -= 1
         return Slot(self)
 
-    async def acquire(self, call: Call) -> "Slot":
+    async def acquire(self, call: Call, size: int = 0) -> "Slot":
         """Wait for a slot while the call has enough time. Use the result in a with statement."""
         if time.monotonic() >= call.deadline:
             raise not_sent()
-        slot = self.try_acquire() or await self._wait(call)
+        if size > _BYTES_PER_SLOT:
+            slot = await self._wait(call, size)
+        else:
+            slot = self.try_acquire() or await self._wait(call, 0)
         if not call.has_started:
             call.has_started = True
             call.started = time.monotonic()
         return slot
 
-    def release(self, *, was_served: bool) -> None:
+    def release(self, size: int = 0, *, was_served: bool) -> None:
         with self._mutex:
             if was_served:
                 self._last_served = time.monotonic()
-            self._pass_on()
+            self._pass_on(size)
 
-    async def _wait(self, call: Call) -> "Slot":
+    async def _wait(self, call: Call, size: int) -> "Slot":
         queue = self._started if call.has_started else self._fresh
+        if size:
+            queue = self._uploads
         reserve = call.reserve()
         granted = self._runtime.event()
         with self._mutex:
-            queue[granted] = None
-            if self._free > 0:  # it was released a moment ago
-                self._free -= 1
-                self._pass_on()
+            queue[granted] = size
+            self._grant()
         try:
             while True:
                 has_slot = await granted.wait(call.deadline - reserve - time.monotonic())
@@ -91,40 +102,56 @@ class Limiter:
                 if time.monotonic() >= call.deadline - reserve:
                     raise not_sent()
                 if has_slot:
-                    return Slot(self)
+                    return Slot(self, size)
         except BaseException:
             with self._mutex:
                 if granted in queue:
                     del queue[granted]
+                    self._grant()  # the next upload may be smaller
                 else:
-                    self._pass_on()
+                    self._pass_on(size)
             raise
 
-    def _pass_on(self) -> None:
-        """Give a slot to the next waiter, or free it. The caller holds the mutex."""
-        if queue := self._started or self._fresh:
-            granted, _ = queue.popitem(last=False)
+    def _pass_on(self, size: int) -> None:
+        """Give a slot and its bytes to waiters, or free them. The caller holds the mutex."""
+        self._free += 1
+        self._bytes -= size
+        self._grant()
+
+    def _grant(self) -> None:
+        """Give the free slots to uploads and other requests in turn, so that neither starve."""
+        while self._free > 0:
+            queue = self._started or self._fresh
+            upload = next(iter(self._uploads.values()), 0)
+            fits = upload > 0 and (self._bytes == 0 or self._bytes + upload <= self._max_bytes)
+            if fits and not (queue and self._was_upload):
+                queue = self._uploads
+            if not queue:
+                return
+            granted, size = queue.popitem(last=False)
+            self._free -= 1
+            self._bytes += size
+            self._was_upload = size > 0
             granted.set()
-        else:
-            self._free += 1
 
 
 class Slot:
     """The permission to have one request in flight, until the end of a with block."""
 
-    def __init__(self, limiter: Limiter) -> None:
+    def __init__(self, limiter: Limiter, size: int = 0) -> None:
         self._limiter = limiter
+        self._size = size  # of the body, if it is an upload
         self._is_held = True
 
     def release(self, *, was_served: bool) -> None:
         if self._is_held:
             self._is_held = False
-            self._limiter.release(was_served=was_served)
+            self._limiter.release(self._size, was_served=was_served)
 
     async def reacquire(self, call: Call) -> bool:
         """Report whether the slot is back in time."""
         try:
-            await self._limiter.acquire(call)
+            await self._limiter.acquire(call, self._size)
         except RondoError:
             return False  # an earlier error has the outcome of the call
         self._is_held = True

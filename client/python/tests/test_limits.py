@@ -5,10 +5,12 @@ import unittest
 from unittest import mock
 
 import rondodb
-from rondodb._limiter import DEFAULT_TIMEOUT, Call, Limiter
+from rondodb._limiter import DEFAULT_TIMEOUT, Call, Limiter, Slot
 from rondodb._runtime import AsyncioRuntime
 
 from .fake import SILENT, ScriptedTest, ok, problem
+
+MIB = 1 << 20
 
 
 class TimeoutTest(ScriptedTest):
@@ -53,6 +55,23 @@ class TimeoutTest(ScriptedTest):
     def test_function_may_use_the_only_slot(self) -> None:
         self.script(ok(), ok(), ok())
         self.db.update("b", "k", lambda _: self.db.get("b", "other").exists)
+
+    def test_writes_wait_for_bytes_unless_they_are_small(self) -> None:
+        self.script(ok())
+        db = rondodb.Client("a")
+        with mock.patch.object(Limiter, "release"):  # it stays in flight
+            db.put("b", "k", bytes(10 * MIB))
+
+        async def expire(timeout: float) -> bool:
+            self.fake.now += timeout
+            return False
+
+        self.enterContext(mock.patch.object(self.fake, "event", lambda: mock.Mock(wait=expire)))
+        for once in (False, True):
+            with self.assertRaisesRegex(rondodb.NotAppliedError, "not_sent"):
+                db.put("b", "k", bytes(MIB), once=once)
+        self.script(ok())
+        db.put("b", "k", bytes(160 << 10))
 
     def test_silent_node_leaves_time_for_another_round(self) -> None:
         self.script(SILENT, ok())
@@ -114,3 +133,48 @@ class LimiterTest(unittest.IsolatedAsyncioTestCase):
         self.limiter.release(was_served=True)
         with self.assertRaisesRegex(rondodb.NotAppliedError, "not_sent"):
             await waiter
+
+
+class UploadTest(unittest.IsolatedAsyncioTestCase):
+    def enqueue(self, slots: int, sizes: list[int]) -> "list[asyncio.Task[Slot]]":
+        limiter = Limiter(AsyncioRuntime(), slots)
+        deadline = time.monotonic() + 3600
+        return [asyncio.create_task(limiter.acquire(Call(deadline), n * MIB)) for n in sizes]
+
+    async def settle(self) -> None:
+        for _ in range(20):
+            await asyncio.sleep(0)
+
+    async def rounds(self, slots: int, sizes: list[int]) -> list[int]:
+        """Return the round in which each body is sent, if all take equally long."""
+        waiters = self.enqueue(slots, sizes)
+        rounds = [0] * len(sizes)
+        for current in range(1, len(sizes) + 1):
+            await self.settle()
+            for i, waiter in enumerate(waiters):
+                if waiter.done() and not rounds[i]:
+                    rounds[i] = current
+                    waiter.result().release(was_served=True)
+        return rounds
+
+    async def test_burst_of_chunks_is_sent_two_at_a_time(self) -> None:
+        self.assertEqual(await self.rounds(64, [4] * 64), [1 + i // 2 for i in range(64)])
+
+    async def test_small_calls_pass_uploads(self) -> None:
+        self.assertEqual(await self.rounds(64, [4, 4, 4, 0]), [1, 1, 2, 1])
+
+    async def test_upload_above_the_limit_runs_alone_in_its_turn(self) -> None:
+        self.assertEqual(await self.rounds(64, [1, 16, 1, 1]), [1, 2, 3, 3])
+
+    async def test_uploads_and_small_calls_take_turns(self) -> None:
+        self.assertEqual(await self.rounds(1, [1, 1, 1, 0, 0, 0]), [1, 3, 5, 2, 4, 6])
+
+    async def test_more_slots_allow_more_bytes(self) -> None:
+        self.assertEqual(await self.rounds(128, [8, 8, 8]), [1, 1, 2])
+
+    async def test_cancelled_upload_makes_way_for_the_next(self) -> None:
+        _, cancelled, following = self.enqueue(64, [4, 8, 4])
+        await self.settle()
+        cancelled.cancel()
+        await self.settle()
+        self.assertTrue(following.done())

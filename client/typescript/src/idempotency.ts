@@ -132,7 +132,7 @@ export function sendOnce<Body>(transport: Transport, request: Request, call: Cal
     } finally {
       transport.senders.release(sender);
     }
-  });
+  }, request.body);
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { onAbort } from "./abort.js";
 import { aborted, notSent, RondoError, withCallerStack } from "./errors.js";
-import { isNodeFailure } from "./request.js";
+import { isNodeFailure, type Request } from "./request.js";
 import { reserveOf, startTimer, waitAfterOverload } from "./retry.js";
 
 export const DEFAULT_TIMEOUT_MS = 15_000;
@@ -30,18 +30,36 @@ export function noteProgress(call: Call, at = performance.now()): void {
   if (call.hasDefaultLimit) call.until = Math.max(call.until, at + DEFAULT_TIMEOUT_MS);
 }
 
-/** Limits the requests in flight. */
+// A larger body is an upload. Uploads share this much for each slot: by default 10 MiB, a little less than
+// a node accepts from one user. It would receive more only to refuse it.
+const BYTES_PER_SLOT = 160 << 10;
+
+/** Returns how much of a body counts toward the limit on uploads. */
+function uploadBytes(body: Request["body"] = ""): number {
+  if (3 * body.length <= BYTES_PER_SLOT) return 0; // even in UTF-8
+  const { length } = typeof body === "string" ? new TextEncoder().encode(body) : body;
+  return length > BYTES_PER_SLOT ? length : 0;
+}
+
+type Waiter = { bytes: number; grant: () => void };
+
+/** Limits the requests in flight, and the bytes of the uploads among them. */
 export class Limiter {
   #free: number;
   /** When a node last served a request. */
   #lastServed = -Infinity;
-  // The queues hold a function for each waiter. Calls that have started go first: otherwise, the write of
-  // an update would wait behind a whole burst, and its read would be out of date.
-  readonly #started = new Set<() => void>();
-  readonly #fresh = new Set<() => void>();
+  // Calls that have started go first: otherwise, the write of an update would wait behind a whole burst, and
+  // its read would be out of date.
+  readonly #started = new Set<Waiter>();
+  readonly #fresh = new Set<Waiter>();
+  readonly #uploads = new Set<Waiter>(); // strictly in order, so that smaller ones cannot starve a large one
+  readonly #maxBytes: number;
+  #bytes = 0; // of the uploads in flight
+  #wasUpload = false; // the last waiter that got a slot
 
   constructor(slots: number) {
     this.#free = slots;
+    this.#maxBytes = Math.max(slots * BYTES_PER_SLOT, 10 << 20);
   }
 
   get isFull(): boolean {
@@ -49,10 +67,11 @@ export class Limiter {
   }
 
   /** Waits for a slot while the call has enough time, and holds it while `send` runs. */
-  async run<T>(call: Call, send: (waitOut: WaitOutOverload) => Promise<T>): Promise<T> {
+  async run<T>(call: Call, send: (waitOut: WaitOutOverload) => Promise<T>, body?: Request["body"]): Promise<T> {
     if (call.signal?.aborted) throw aborted(call.signal);
-    if (this.isFull) {
-      const error = await this.#wait(call);
+    const bytes = uploadBytes(body);
+    if (bytes > 0 || this.isFull) {
+      const error = await this.#wait(call, bytes);
       if (error) throw withCallerStack(error);
     } else {
       this.#free--;
@@ -62,14 +81,14 @@ export class Limiter {
     let isHeld = true;
     const waitOut: WaitOutOverload = async ({ circumstances }, { until, signal }) => {
       isHeld = false;
-      this.#passOn();
+      this.#passOn(bytes);
       // It queues like a new call, so that it starves none, but its deadline is not extended.
       const retry = { until, signal, lastRoundMs: circumstances.roundMs };
       if (!(await waitAfterOverload(retry, circumstances.retryAfterMs))) return false;
       const queued = performance.now();
-      if (!this.isFull) {
+      if (bytes === 0 && !this.isFull) {
         this.#free--;
-      } else if (await this.#wait(retry)) {
+      } else if (await this.#wait(retry, bytes)) {
         circumstances.roundMs! += performance.now() - queued; // so that an update or a transaction gives up too
         return false;
       }
@@ -86,13 +105,14 @@ export class Limiter {
       if (!isNodeFailure(error)) this.#lastServed = performance.now();
       throw withCallerStack(error);
     } finally {
-      if (isHeld) this.#passOn();
+      if (isHeld) this.#passOn(bytes);
     }
   }
 
   /** Returns undefined once the call has a slot. */
-  #wait(call: Call): Promise<RondoError | undefined> {
-    const queue = call.started === undefined ? this.#fresh : this.#started;
+  #wait(call: Call, bytes: number): Promise<RondoError | undefined> {
+    let queue = call.started === undefined ? this.#fresh : this.#started;
+    if (bytes > 0) queue = this.#uploads;
     const reserve = call.hasDefaultLimit ? 0 : reserveOf(call);
     const waitLeft = () => call.until - reserve - performance.now();
     const extend = () => {
@@ -100,10 +120,12 @@ export class Limiter {
     };
     return new Promise((resolve) => {
       const leave = (error?: RondoError) => {
-        queue.delete(grant);
+        queue.delete(waiter);
         clearTimeout(timer);
         stopListening();
         resolve(error);
+        // The next upload may be smaller. Those that share an aborted signal must leave first.
+        if (error) queueMicrotask(() => this.#grant());
       };
       const grant = () => {
         extend();
@@ -117,14 +139,31 @@ export class Limiter {
       };
       let timer = startTimer(checkDeadline, waitLeft());
       const stopListening = onAbort(call.signal, () => leave(aborted(call.signal!)));
-      queue.add(grant);
+      const waiter = { bytes, grant };
+      queue.add(waiter);
+      this.#grant();
     });
   }
 
-  /** Gives a slot to the next waiter, or frees it. */
-  #passOn(): void {
-    const [grant] = this.#started.size > 0 ? this.#started : this.#fresh;
-    if (grant) grant();
-    else this.#free++;
+  /** Gives a slot and its bytes to the next waiters, or frees them. */
+  #passOn(bytes: number): void {
+    this.#free++;
+    this.#bytes -= bytes;
+    this.#grant();
+  }
+
+  /** Gives the free slots to uploads and other requests in turn, so that neither starve. */
+  #grant(): void {
+    while (!this.isFull) {
+      let [next] = this.#started.size > 0 ? this.#started : this.#fresh;
+      const [upload] = this.#uploads;
+      const fits = upload && (this.#bytes === 0 || this.#bytes + upload.bytes <= this.#maxBytes);
+      if (fits && !(next && this.#wasUpload)) next = upload;
+      if (!next) return;
+      this.#free--;
+      this.#bytes += next.bytes;
+      this.#wasUpload = next.bytes > 0;
+      next.grant();
+    }
   }
 }

@@ -9,7 +9,8 @@ export interface Config {
   timeoutMs?: number;
   /**
    * Limits the concurrent requests, by default to 64. Further calls wait. Watches do not count, and the
-   * renewals and long polls of locks each have a limit of the same size.
+   * renewals and long polls of locks each have a limit of the same size. Bodies above 160 KiB also share
+   * 10 MiB, or proportionally more if it exceeds 64.
    */
   maxInFlight?: number;
   /**

@@ -90,7 +90,7 @@ export class Transport {
 
   /** Waits for a slot, and sends a request. */
   send<Body>(request: Request, call: Call): Promise<Reply<Body>> {
-    return this.requests.run(call, (waitOut) => this.sendUntilAdmitted<Body>(request, call, waitOut));
+    return this.requests.run(call, (waitOut) => this.sendUntilAdmitted<Body>(request, call, waitOut), request.body);
   }
 
   /** Repeats a round through the nodes while they refuse it as overloaded, until the deadline. */

@@ -555,6 +555,47 @@ virtual("calls that have started go first, and may make further calls", async ()
   await db.update("b", "k", async () => (await db.get("b", "other")).exists);
 });
 
+const mebibytes = (size) => new Uint8Array(size << 20);
+const takesASecond = () => sleep(1000).then(ok);
+const seconds = () => performance.now() / 1000;
+
+for (const [name, maxInFlight, sizes, ends] of [
+  ["small calls pass uploads", 64, [4, 4, 4, 0], [1, 1, 2, 1]],
+  ["an upload above the limit runs alone, in its turn", 64, [1, 16, 1, 1], [1, 2, 3, 3]],
+  ["uploads and small calls take turns", 1, [1, 1, 1, 0, 0, 0], [1, 3, 5, 2, 4, 6]],
+  ["more slots allow more bytes", 128, [8, 8, 8], [1, 1, 2]],
+]) {
+  virtual(name, async () => {
+    const { db } = scripted([takesASecond], "a", { maxInFlight });
+    assert.deepEqual(await Promise.all(sizes.map((size) => db.put("b", "k", mebibytes(size)).then(seconds))), ends);
+  });
+}
+
+virtual("a burst of chunks is sent two at a time", async () => {
+  const { db } = scripted([takesASecond], "a");
+  await Promise.all(Array.from({ length: 64 }, (_, i) => db.put("b", "k", mebibytes(4), { once: i % 2 === 0 })));
+  assert.equal(seconds(), 32);
+});
+
+virtual("text counts with its size in UTF-8", async () => {
+  const { db } = scripted([takesASecond], "a");
+  await Promise.all(["a", "b"].map((key) => db.put("b", key, "€".repeat(2 << 20))));
+  assert.equal(seconds(), 2);
+});
+
+virtual("an aborted upload makes way for the next", async () => {
+  const { db } = scripted([takesASecond], "a");
+  const controller = new AbortController();
+  const first = db.put("b", "k", mebibytes(4));
+  const aborted = db.put("b", "k", mebibytes(8), { signal: controller.signal });
+  const next = db.put("b", "k", mebibytes(4));
+  await sleep(500);
+  controller.abort();
+  await assert.rejects(aborted, { outcome: "not_applied" });
+  await Promise.all([first, next]);
+  assert.equal(seconds(), 1.5);
+});
+
 virtual("a full queue does not cost a lock", async () => {
   const { db } = scripted([slow], "a", { maxInFlight: 1 });
   const lock = await db.lock("b", "k");

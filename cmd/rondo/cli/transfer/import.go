@@ -92,7 +92,9 @@ func NewImportCommand(s *shell.Session) *cobra.Command {
 
 // importFile imports the file at path, or standard input if path is "-".
 func (im *importer) importFile(ctx context.Context, s *shell.Session, path string) error {
-	c, err := s.Dial(im.parallel)
+	// The client's limit on bytes grows with its slots, and must leave room for --parallel batches of 2 MiB.
+	const slotsPerBatch = 16
+	c, err := s.Dial(slotsPerBatch * im.parallel)
 	if err != nil {
 		return err
 	}
