@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -26,6 +27,9 @@ const (
 	endOfLog = math.MaxInt64
 
 	logTimeout = 2 * time.Second
+
+	// maxCatchUp is how long a tail keeps requesting further pages, while its feeds wait.
+	maxCatchUp = time.Second
 
 	// pauseAfterTimeout is how long a node that has timed out is not asked, so that it does not delay every
 	// event. Its log waits.
@@ -70,10 +74,11 @@ func (m *logPage) answer(query logQuery) logPage {
 	for _, change := range m.Changes[m.countUpTo(query.After):] {
 		if cost >= query.MaxBytes {
 			page.More = true
-			break
+			return logPage(page)
 		}
 		cost += page.Append(change, query.Prefix)
 	}
+	page.To = m.To // a tail may have evicted all entries
 	return logPage(page)
 }
 
@@ -86,13 +91,26 @@ type tail struct {
 	err     error         // of the last request
 	validAt time.Time     // page and err serve feeds that need nothing later
 	running chan struct{} // closed when the request in flight ends; nil if there is none
+
+	// completeAfter holds a stamp for the prefix of each feed: page has all entries with that prefix from
+	// there to page.To. It stays behind page.From while only other keys are evicted, so that a quiet feed
+	// need not scan those.
+	completeAfter map[string]uint64
+	prefixLengths []int // of at least the keys of completeAfter
+}
+
+// tailLimits bounds the memory and the work of one tail.
+type tailLimits struct {
+	keptBytes int
+	pageBytes int // of one request
+	requests  int // of one refresh
 }
 
 // tailsKey identifies the log and the members to which the tails of a topic belong.
 type tailsKey struct{ logID, ringVersion uint64 }
 
-// tailOf returns a topic's tail for a node, and the memory that all its tails may use, in bytes.
-func (h *Hub) tailOf(t *topic, key tailsKey, node ring.NodeID) (_ *tail, maxBytes int) {
+// tailOf returns a topic's tail for one of nodeCount nodes.
+func (h *Hub) tailOf(t *topic, key tailsKey, node ring.NodeID, nodeCount int) (*tail, tailLimits) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if t.tailsKey != key {
@@ -100,9 +118,12 @@ func (h *Hub) tailOf(t *topic, key tailsKey, node ring.NodeID) (_ *tail, maxByte
 		t.tails = map[ring.NodeID]*tail{}
 	}
 	if t.tails[node] == nil {
-		t.tails[node] = &tail{page: logPage{More: true}}
+		t.tails[node] = &tail{page: logPage{More: true}, completeAfter: map[string]uint64{}}
 	}
-	return t.tails[node], min(largePageBytes/2, maxLogBytes/len(h.topics))
+	keptBytes := min(largePageBytes/2, maxLogBytes/len(h.topics))
+	// To catch up, a tail may use the memory and the requests that its feeds would use without it.
+	pageBytes := max(keptBytes, min(largePageBytes, len(t.watchers)*smallPageBytes))
+	return t.tails[node], tailLimits{keptBytes: keptBytes / nodeCount, pageBytes: pageBytes / nodeCount, requests: len(t.watchers)}
 }
 
 func (h *Hub) dropTails(t *topic) {
@@ -112,8 +133,9 @@ func (h *Hub) dropTails(t *topic) {
 	t.tailsKey = tailsKey{}
 }
 
-// read returns the tail as of notBefore or later. If necessary, it calls fetch on another goroutine.
-func (t *tail) read(ctx context.Context, notBefore time.Time, maxBytes int, fetch func(after uint64) (logPage, error)) (logPage, error) {
+// read returns the tail as of notBefore or later. The page is complete only for the prefix. If necessary, read
+// calls fetch on another goroutine.
+func (t *tail) read(ctx context.Context, prefix string, notBefore time.Time, limits tailLimits, fetch func(after uint64) (logPage, error)) (logPage, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	// A request that is already in flight may be too early, but the one after it is not.
@@ -121,7 +143,7 @@ func (t *tail) read(ctx context.Context, notBefore time.Time, maxBytes int, fetc
 		if t.running == nil {
 			isFresh = true
 			t.running = make(chan struct{})
-			go t.refresh(t.page, maxBytes, fetch)
+			go t.refresh(limits, fetch)
 		}
 		running := t.running
 		t.mu.Unlock()
@@ -134,44 +156,96 @@ func (t *tail) read(ctx context.Context, notBefore time.Time, maxBytes int, fetc
 			return logPage{}, ctx.Err()
 		}
 	}
-	return t.page, t.err
+
+	if _, isTracked := t.completeAfter[prefix]; !isTracked {
+		t.completeAfter[prefix] = t.page.From
+	}
+	if !slices.Contains(t.prefixLengths, len(prefix)) {
+		t.prefixLengths = append(t.prefixLengths, len(prefix))
+	}
+	page := t.page
+	page.From = t.completeAfter[prefix]
+	return page, t.err
 }
 
-func (t *tail) refresh(previous logPage, maxBytes int, fetch func(after uint64) (logPage, error)) {
-	sentAt := time.Now()
-	after := previous.To
-	if previous.More { // the tail is new, or has fallen behind
-		after = endOfLog
-	}
-	page, err := fetch(after)
-
+// forget stops tracking a prefix.
+func (t *tail) forget(prefix string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	delete(t.completeAfter, prefix)
+}
+
+// refresh reads the log to its end, or leaves page.More set if that exceeds the limits.
+func (t *tail) refresh(limits tailLimits, fetch func(after uint64) (logPage, error)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	startedAt := time.Now()
+	var err error
+	for requests := 1; ; requests++ {
+		err = t.extend(fetch)
+		t.evict(limits.keptBytes)
+		mayContinue := len(t.completeAfter) > 0 && requests < limits.requests && time.Since(startedAt) < maxCatchUp
+		if err != nil || !t.page.More || !mayContinue {
+			break
+		}
+		t.page.More = false // as of validAt, for the feeds that do not wait
+	}
+
 	close(t.running)
 	t.running = nil
-	t.validAt = sentAt
+	t.validAt = startedAt
 	t.err = err
 	if errors.Is(err, context.DeadlineExceeded) {
 		t.validAt = time.Now().Add(pauseAfterTimeout)
 	}
+}
+
+// extend appends the next page of the log. The caller holds mu, which is released during the request.
+func (t *tail) extend(fetch func(after uint64) (logPage, error)) error {
+	after := t.page.To
+	if t.page.More { // the tail is new, or has fallen behind
+		after = endOfLog
+	}
+	t.mu.Unlock()
+	page, err := fetch(after)
+	t.mu.Lock()
 	if err != nil {
-		return
+		return err
 	}
 
-	cost := 0
+	if page.From != after || page.Generation != t.page.Generation {
+		clear(t.completeAfter) // the gap may have had any key
+		t.prefixLengths = nil
+		t.page = logPage{From: page.From}
+		t.cost = 0
+	}
 	for _, change := range page.Changes {
-		cost += storage.ChangeCost(change)
+		t.cost += storage.ChangeCost(change)
 	}
-	if page.From == after && page.Generation == previous.Generation {
-		page.From = previous.From
-		page.Changes = append(previous.Changes, page.Changes...)
-		cost += t.cost
-	}
-	for cost > maxBytes {
-		cost -= storage.ChangeCost(page.Changes[0])
-		page.From = page.Changes[0].Stamp
-		page.Changes = page.Changes[1:]
-	}
+	page.From = t.page.From
+	page.Changes = append(t.page.Changes, page.Changes...)
 	t.page = page
-	t.cost = cost
+	return nil
+}
+
+// evict drops the oldest entries beyond maxBytes. The caller holds mu.
+func (t *tail) evict(maxBytes int) {
+	isMostlyEvicted := t.cost > 2*maxBytes
+	for t.cost > maxBytes {
+		oldest := t.page.Changes[0]
+		t.cost -= storage.ChangeCost(oldest)
+		t.page.From = oldest.Stamp
+		t.page.Changes = t.page.Changes[1:]
+		for _, name := range oldest.Names {
+			for _, length := range t.prefixLengths {
+				prefix := name[:min(length, len(name))]
+				if _, isTracked := t.completeAfter[prefix]; isTracked {
+					t.completeAfter[prefix] = oldest.Stamp
+				}
+			}
+		}
+	}
+	if isMostlyEvicted {
+		t.page.Changes = slices.Clone(t.page.Changes) // the old array retains the evicted names
+	}
 }

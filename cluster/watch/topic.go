@@ -229,6 +229,9 @@ func (t *topic) removeWatcher(watcher *Watcher) {
 
 	delete(t.byFilter, filter)
 	if filter.isPrefix {
+		for _, shared := range t.tails {
+			shared.forget(filter.key)
+		}
 		length := len(filter.key)
 		t.prefixLengths[length]--
 		if t.prefixLengths[length] == 0 {
