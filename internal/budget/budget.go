@@ -7,6 +7,9 @@ import "sync"
 // maxModestRequest is the most bytes that a request may need in total to use the headroom of a Budget.
 const maxModestRequest = 768 << 10
 
+// uncountedFraction divides the limit of a Budget to give the largest amount that it does not count.
+const uncountedFraction = 4096
+
 // Budget is a weighted semaphore of bytes. Amounts up to 1/4096 of the limit are not counted, which
 // avoids the lock for small requests; the limit on concurrent requests bounds those. A nil Budget
 // is unlimited. It is safe for concurrent use.
@@ -19,6 +22,8 @@ type Budget struct {
 	held   int64 // the part of used that belongs to callers blocked in Acquire
 	excess int64 // the part of used that accounts hold beyond their fair share, including borrowed
 	closed bool
+
+	waiting []*growth // in the order in which they are served
 
 	headroom     int64 // see NewWithHeadroom
 	headroomBase int64 // where the headroom begins while the limit is overdrawn
@@ -44,7 +49,7 @@ func NewWithHeadroom(name string, limit int64) *Budget {
 // Any amount is granted as long as other requests hold less than half of the limit. The caller must
 // release taken, which may be 0.
 func (b *Budget) TryAcquire(n, before int64) (taken int64, ok bool) {
-	if b == nil || n <= b.limit/4096 {
+	if b.isUncounted(n) {
 		return 0, true
 	}
 	b.mu.Lock()
@@ -56,6 +61,8 @@ func (b *Budget) TryAcquire(n, before int64) (taken int64, ok bool) {
 	b.used += n
 	return n, true
 }
+
+func (b *Budget) isUncounted(n int64) bool { return b == nil || n <= b.limit/uncountedFraction }
 
 // canGrant reports whether a request that holds before bytes may have n more. The caller holds mu.
 func (b *Budget) canGrant(n, before int64) bool {
@@ -93,26 +100,22 @@ type Account struct {
 	borrowed int64 // from the headroom, in addition to used
 }
 
-// tryAcquireFor is TryAcquire for a share, which may have an account.
-func (b *Budget) tryAcquireFor(s *Share, n, later int64) (taken int64, ok bool) {
-	if b == nil || n <= b.limit/4096 {
-		return 0, true
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// tryGrow adds n bytes to a share, if they are admitted. later is as for admit. The caller holds mu.
+func (b *Budget) tryGrow(s *Share, n, later int64) bool {
 	if b.canBorrow(s, n, later) {
 		b.borrow(s, n)
-		return n, true
+		s.Taken += n
+		return true
 	}
 	// A share that outgrows the headroom leaves it, or large requests of unknown size would fill it.
 	moved := s.borrowed
 	if !b.admitShare(s, moved+n, later) {
-		b.rejections.Add(1)
-		return 0, false
+		return false
 	}
 	b.borrow(s, -moved)
 	b.charge(s, moved+n)
-	return n, true
+	s.Taken += n
+	return true
 }
 
 // canBorrow reports whether a share may have n more bytes from its account's part of the headroom. The
@@ -182,18 +185,6 @@ func (b *Budget) charge(s *Share, n int64) {
 	a.used += n
 }
 
-// releaseFor is Release for all of a share, which may have an account.
-func (b *Budget) releaseFor(s *Share) {
-	if s.Taken == 0 {
-		return
-	}
-	b.mu.Lock()
-	b.charge(s, s.borrowed-s.Taken)
-	b.borrow(s, -s.borrowed)
-	b.freed.Broadcast()
-	b.mu.Unlock()
-}
-
 // Acquire blocks until it can reserve n more bytes for a request that already holds before bytes.
 // It counts small amounts too. If all reserved bytes belong to blocked requests, one of them
 // proceeds, to avoid a deadlock. It returns false, and reserves nothing, if the budget is closed.
@@ -219,7 +210,7 @@ func (b *Budget) Release(n int64) {
 	}
 	b.mu.Lock()
 	b.used -= n
-	b.freed.Broadcast()
+	b.wakeWaiters()
 	b.mu.Unlock()
 }
 
@@ -291,12 +282,17 @@ func (s *Share) TryGrow(bytes int64) bool { return s.TryGrowToward(bytes, bytes)
 // TryGrowToward is TryGrow for one step toward a total of final bytes. It keeps the first steps of a large
 // request out of the headroom.
 func (s *Share) TryGrowToward(bytes, final int64) bool {
-	if s == nil {
+	if s == nil || s.budget.isUncounted(bytes-s.Taken) {
 		return true
 	}
-	taken, ok := s.budget.tryAcquireFor(s, bytes-s.Taken, final-bytes)
-	s.Taken += taken
-	return ok
+	b := s.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.tryGrow(s, bytes-s.Taken, final-bytes) {
+		b.rejections.Add(1)
+		return false
+	}
+	return true
 }
 
 // GrowBlocking blocks until it has extended the share to a total of bytes. It returns false if the
@@ -313,10 +309,7 @@ func (s *Share) GrowBlocking(bytes int64) bool {
 }
 
 // Release returns all bytes of the share to the budget.
-func (s *Share) Release() {
-	s.budget.releaseFor(s)
-	s.Taken = 0
-}
+func (s *Share) Release() { s.Shrink(0) }
 
 // Close makes all current and future calls of Acquire return false.
 func (b *Budget) Close() {
