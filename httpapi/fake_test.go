@@ -404,7 +404,7 @@ func (f *replica) List(_ context.Context, bucket string, o quorum.ListOptions) (
 	return page, nil
 }
 
-func (f *replica) Explain(ctx context.Context, key ring.Key) (quorum.Explanation, error) {
+func (f *replica) Explain(ctx context.Context, key ring.Key, _ *budget.Share) (quorum.Explanation, error) {
 	if f.explain != nil {
 		return f.explain(ctx, key)
 	}

@@ -173,7 +173,7 @@ func TestExplainShowsLock(t *testing.T) {
 	require.NoError(t, err)
 
 	f := newTxnReplica(t)
-	explanation, err := f.Explain(t.Context(), ring.NewKey("a", "k"))
+	explanation, err := f.Explain(t.Context(), ring.NewKey("a", "k"), nil)
 	require.NoError(t, err)
 	explanation.Replicas[0].Object = locked
 	f.explain = func(context.Context, ring.Key) (quorum.Explanation, error) { return explanation, nil }

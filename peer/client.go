@@ -127,10 +127,13 @@ func (c *Client) getOrCreateLink(id ring.NodeID) *link {
 // connection's reader or the sweeper. It may keep the object, which is nil if the key was never
 // written. Without a deadline in ctx the call times out after 5 s. Cancelling ctx after Read has
 // returned does not cancel the request.
-func (c *Client) Read(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool, done func(message.ReadResult, error)) {
+func (c *Client) Read(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode, done func(message.ReadResult, error)) {
 	r := request{op: OpRead, ringVersion: ringVersion, hasKey: true, key: key, call: call{onRead: done}}
-	if digestOnly {
+	switch mode {
+	case message.DigestOnly:
 		r.flags = flagDigestOnly
+	case message.ObjectIfSmall:
+		r.flags = flagIfSmall
 	}
 	if _, err := c.sendRequest(ctx, to, &r); err != nil {
 		done(message.ReadResult{}, err)

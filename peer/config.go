@@ -26,7 +26,7 @@ type Handler interface {
 	TryRead(from ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error)
 
 	// Read serves a read on a worker, and may block on the disk.
-	Read(from ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (message.ReadResult, error)
+	Read(from ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode) (message.ReadResult, error)
 
 	// Write merges the object on a worker. It calls done exactly once, during the call or later, from
 	// any goroutine; more reports whether the replica has, or may have had, versions that the object
@@ -37,7 +37,8 @@ type Handler interface {
 	// the journal. The handler may keep the slice.
 	WriteAll(from ring.NodeID, writes []message.Write)
 
-	// Call serves all other ops. It may block until ctx ends, and may keep the payload.
+	// Call serves all other ops. It may block until ctx ends, and may keep the payload. For
+	// OpReadBatch and OpList, it must reserve the objects that it reads in budget.ShareOf(ctx).
 	Call(ctx context.Context, from ring.NodeID, ringVersion uint64, op Op, payload []byte) ([]byte, error)
 }
 

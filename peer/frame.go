@@ -27,6 +27,7 @@ const (
 	flagSync                   // OpWrite: respond once it is on disk
 	flagRepair                 // OpWrite: repairs this replica; accepted even if client writes are not
 	flagMultipart              // OpWrite, OpWriteBatch: the payload is a Multipart
+	flagIfSmall                // OpRead: see message.ObjectIfSmall
 )
 
 // errFrame marks bytes that are not a frame. The rest of the stream cannot be trusted.

@@ -17,7 +17,7 @@ import (
 // node. Versions 1 to 5 were never released.
 const (
 	ProtocolMin = 6
-	ProtocolMax = 9
+	ProtocolMax = 10
 )
 
 // ProtocolExpiryMarkers is the first protocol version in which objects may have expiry markers. Like
@@ -31,6 +31,9 @@ const ProtocolIndexEntries = 8
 // ProtocolChangeLogs is the first protocol version in which buckets can keep their changes, and layouts count
 // departures.
 const ProtocolChangeLogs = 9
+
+// ProtocolReadLimits is the first protocol version in which a read can limit the size of its response.
+const ProtocolReadLimits = 10
 
 // next is "1" in a test build that poses as the following release, to test rolling upgrades:
 // go build -ldflags "-X github.com/rondodb/rondo/peer.next=1".

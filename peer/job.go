@@ -88,8 +88,7 @@ func (j *job) run() {
 
 	switch j.op {
 	case OpRead:
-		digestOnly := j.flags&flagDigestOnly != 0
-		result, err := s.config.Handler.Read(c.from, j.ringVersion, j.key, digestOnly)
+		result, err := s.config.Handler.Read(c.from, j.ringVersion, j.key, j.readMode())
 		j.finish(func() { c.respondRead(j.header, result, err, false) })
 	case OpWrite:
 		sync := j.flags&flagSync != 0
@@ -99,6 +98,11 @@ func (j *job) run() {
 		parent := s.ctx
 		if j.op.isLongPoll() {
 			parent = s.longPollCtx
+		}
+		if j.op == OpReadBatch || j.op == OpList {
+			memory := s.largeBudget.NewShare()
+			defer memory.Release()
+			parent = budget.WithShare(parent, &memory)
 		}
 		ctx, cancel := context.WithDeadline(parent, s.createdAt.Add(time.Duration(j.deadline)))
 		response, err := s.config.Handler.Call(ctx, c.from, j.ringVersion, j.op, j.payload)

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"strconv"
@@ -77,13 +78,24 @@ func (o Op) isLongPoll() bool { return o == OpChanges }
 func allowedFlags(o Op) byte {
 	switch o {
 	case OpRead:
-		return flagDigestOnly
+		return flagDigestOnly | flagIfSmall
 	case OpWrite:
 		return flagSync | flagRepair | flagMultipart
 	case OpWriteBatch:
 		return flagMultipart
 	}
 	return 0
+}
+
+// readMode returns the mode of an OpRead.
+func (h *header) readMode() message.ReadMode {
+	switch {
+	case h.flags&flagDigestOnly != 0:
+		return message.DigestOnly
+	case h.flags&flagIfSmall != 0:
+		return message.ObjectIfSmall
+	}
+	return message.WholeObject
 }
 
 // errMessage marks a payload that is not valid for its op.
@@ -138,23 +150,37 @@ func parseKey(b []byte) (k ring.Key, rest []byte, err error) {
 // The response to a read is the digest, the stable timestamp and the wall clock (8 bytes each), a
 // byte of flags, and the object, which is empty if only the digest was asked for or the key was never
 // written. The lowest bit of the flags is set if the object is dirty, and the others are the freshness.
-const readReplyHead = 25
+// If the flags are sizeOnlyReply, the size of the object takes the place of the digest.
+const (
+	readReplyHead = 25
+	sizeOnlyReply = 0x80
+)
 
 // appendReadReplyHead appends everything but the object, which the caller appends without an extra
 // copy.
 func appendReadReplyHead(b []byte, result message.ReadResult) []byte {
-	b = binary.BigEndian.AppendUint64(b, result.Digest)
+	b = binary.BigEndian.AppendUint64(b, cmp.Or(uint64(result.Size), result.Digest))
 	b = binary.BigEndian.AppendUint64(b, result.StableTimestamp)
 	b = binary.BigEndian.AppendUint64(b, result.Time)
 	flags := byte(result.Freshness) << 1
 	if result.Dirty {
 		flags |= 1
 	}
+	if result.Size > 0 {
+		flags = sizeOnlyReply
+	}
 	return append(b, flags)
 }
 
 // parseReadReply decodes the response to a read. The object aliases b, and is nil if there is none.
 func parseReadReply(b []byte) (message.ReadResult, error) {
+	if len(b) == readReplyHead && b[24] == sizeOnlyReply {
+		size := binary.BigEndian.Uint64(b)
+		if size == 0 { // it would look like a missing key
+			return message.ReadResult{}, errMessage
+		}
+		return message.ReadResult{Size: int(min(size, MaxFrame))}, nil
+	}
 	if len(b) < readReplyHead || message.Freshness(b[24]>>1) > message.Restarted {
 		return message.ReadResult{}, errMessage
 	}

@@ -25,7 +25,7 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	require.Equal(t, versionRange{6, 9}, mine)
+	require.Equal(t, versionRange{6, 10}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64
@@ -34,9 +34,9 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	}{
 		{theirs: versionRange{5, 5}, upgrade: "theirs"},
 		{theirs: versionRange{1, 6}, version: 6},
-		{theirs: versionRange{1, 10}, version: 9},
+		{theirs: versionRange{1, 11}, version: 10},
 		{theirs: versionRange{6, 6}, version: 6},
-		{theirs: versionRange{10, 11}, upgrade: "mine"},
+		{theirs: versionRange{11, 12}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{

@@ -48,7 +48,7 @@ type Server struct {
 	running      sync.WaitGroup // acceptLoop, watchdogLoop, the connections, long polls and incomplete requests
 	pools        [numQueues]*workerPool
 	smallBudget  *budget.Budget // memory for writes that fit into a connection's read buffer
-	largeBudget  *budget.Budget // memory for requests that do not
+	largeBudget  *budget.Budget // memory for requests that do not, and for reads of many keys
 	jobs         sync.Pool      // of *job
 	unidentified *preauth.Conns // connections without a successful hello yet
 	assembly     assembly       // of multipart requests

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
@@ -19,7 +18,6 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/vclock"
 )
 
 const (
@@ -30,14 +28,22 @@ const (
 	// the requests that may be in flight to a peer to other clients.
 	maxBatchRepairs = 256
 
-	// maxUnresolvedBytes is the size of the objects above which batched reads begin no further round.
-	// It leaves room for two versions of everything that fits in a response.
-	maxUnresolvedBytes = 2 * api.MaxBatchBytes
+	// maxUnresolvedCopies is the size of the objects above which batched reads begin no further round, as a
+	// multiple of the response's limit. It leaves room for two versions of everything that fits in a response.
+	maxUnresolvedCopies = 2
 )
 
 // getBatch performs reads within the size limit of a batch, and reports them to the observer.
 func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budget.Share) {
-	c.readAll(ctx, reads, api.MaxBatchBytes, memory)
+	if len(reads) == 0 {
+		return
+	}
+	options := &reads[0].Options
+	maxBytes := api.MaxBatchBytes
+	if options.Streamed {
+		maxBytes = maxStreamedBytes
+	}
+	c.readAll(ctx, reads, newResponseLimit(memory, maxBytes, options.waitForMemoryUntil(ctx)))
 	for _, r := range reads {
 		c.reportSiblings(r.Result.Object)
 		c.reportBatchItem("read", r.Err)
@@ -46,12 +52,9 @@ func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budge
 
 // readAll performs reads, each with the guarantees of Get. It first asks each node for all its keys
 // at once. Reads that this does not complete are repeated singly, so that they can wait, hedge or
-// ask a leader. Once the results have maxBytes, further reads fail with api.CodeTooLarge.
-func (c *Coordinator) readAll(ctx context.Context, reads []*Read, maxBytes int, memory *budget.Share) {
-	limit := &responseLimit{memory: memory, maxBytes: int64(maxBytes)}
-	if memory != nil {
-		limit.baseline = memory.Taken
-	}
+// ask a leader. Once the results have reached the limit, further reads fail with api.CodeTooLarge.
+func (c *Coordinator) readAll(ctx context.Context, reads []*Read, limit *responseLimit) {
+	defer limit.releaseUnused(0)
 	fail := func(r *Read, e *request.Error) {
 		e.Outcome = ""
 		r.Err = e
@@ -67,24 +70,34 @@ func (c *Coordinator) readAll(ctx context.Context, reads []*Read, maxBytes int, 
 		r.Result = result
 	}
 
+	unresolved := c.tryBatchedReads(ctx, reads, limit, succeed)
+	if len(unresolved) == 0 {
+		return
+	}
+
+	// The reads are reserved together. One by one, many batches would each get a part, and none would finish.
+	var total, largest int64
+	for _, r := range unresolved {
+		total += int64(r.size)
+		largest = max(largest, int64(r.size))
+	}
+	reserved := max(largest, min(total, limit.room()))
+	isReserved := limit.room() > 0 && limit.reserve(ctx, reserved)
+
 	var singles errgroup.Group
 	singles.SetLimit(maxSingleReads)
-	inFlight := semaphore.NewWeighted(api.MaxBatchBytes)
-	for _, r := range c.tryBatchedReads(ctx, reads, memory, succeed) {
-		size := min(int64(r.size), api.MaxBatchBytes)
-		_ = inFlight.Acquire(context.WithoutCancel(ctx), size) // cannot fail; the reads that it waits for end with ctx
+	unassigned := reserved
+	for _, r := range unresolved {
+		size := int64(r.size)
+		if isReserved && size > unassigned {
+			_ = singles.Wait() // only the results show how much room is left
+			unassigned = max(size, min(reserved, limit.room()))
+			isReserved = limit.room() > 0 && limit.reserve(ctx, unassigned)
+		}
+		unassigned -= size
+		lacksMemory := size > 0 && !isReserved
 		singles.Go(func() error {
-			defer inFlight.Release(size)
-			if limit.isReached() {
-				fail(r, responseFullError())
-				return nil
-			}
-			share := memory.NewSibling()
-			options := r.Options
-			options.Memory = &share
-			result, e := c.get(ctx, r.Key, options)
-			share.Release()
-			if e != nil {
+			if result, e := c.readSingly(ctx, r, limit, lacksMemory); e != nil {
 				fail(r, e)
 			} else {
 				succeed(r, result)
@@ -95,42 +108,24 @@ func (c *Coordinator) readAll(ctx context.Context, reads []*Read, maxBytes int, 
 	_ = singles.Wait() // errors are reported per read
 }
 
-// responseLimit limits the objects that a batch returns to maxBytes, and charges them to
-// the request's memory. The first object may be larger. It is safe for concurrent use.
-type responseLimit struct {
-	mu       sync.Mutex
-	memory   *budget.Share
-	maxBytes int64
-	baseline int64 // bytes of memory that the request held before the reads
-	bytes    int64 // of the objects so far
-	refused  bool  // an object did not fit, so reading more would probably be in vain
-}
-
-func (l *responseLimit) isReached() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.refused || l.bytes >= l.maxBytes
-}
-
-// add accounts for an object. If it returns an error, the object does not fit, and the client must
-// read it again.
-func (l *responseLimit) add(object vclock.Object) *request.Error {
-	size := int64(vclock.EncodedSize(object))
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.bytes > 0 && l.bytes+size > l.maxBytes {
-		l.refused = true
-		return responseFullError()
+// readSingly performs one read of a batch, which has reserved its expected size unless lacksMemory is set.
+func (c *Coordinator) readSingly(ctx context.Context, r *Read, limit *responseLimit, lacksMemory bool) (ReadResult, *request.Error) {
+	if limit.room() == 0 {
+		return ReadResult{}, responseFullError()
 	}
-	if !l.memory.TryGrow(l.baseline + l.bytes + size) {
-		return request.MemoryError()
+	if lacksMemory {
+		return ReadResult{}, request.MemoryError()
 	}
-	l.bytes += size
-	return nil
-}
-
-func responseFullError() *request.Error {
-	return request.Reject(api.CodeTooLarge, "not read: the response to this batch has reached its limit of %d MiB; request this key again", api.MaxBatchBytes>>20)
+	share := limit.memory.NewSibling()
+	defer limit.adopt(&share)
+	options := r.Options
+	options.Memory = &share
+	options.memoryDeadline = limit.waitUntil
+	options.reservedByBatch = int64(r.size)
+	if r.size >= replica.LargeObject { // a smaller size may be a guess
+		options.size = int64(r.size)
+	}
+	return c.get(ctx, r.Key, options)
 }
 
 // batchedRead is the attempt to perform a read as part of a batch.
@@ -138,18 +133,22 @@ type batchedRead struct {
 	readAttempt
 	item *Read
 
-	// isTooLarge means that a replica has left the object out of its response because of its size.
+	// isTooLarge means that the object needs a read of its own.
 	isTooLarge bool
+
+	// postponed holds the replicas whose responses had no room for this key. Their requests stay open in the
+	// tally, and the next round repeats them.
+	postponed tally.Set
 }
 
 // tryBatchedReads asks a quorum for each key, with one message per node. It calls succeed for the
-// reads that it completes, and returns the others in their order. memory is charged for the objects
-// that it keeps between rounds. Unless the reads are for writes, calls of succeed may overlap.
+// reads that it completes, and returns the others in their order. succeed must add the objects that
+// it keeps to limit. Unless the reads are for writes, calls of succeed may overlap.
 //
 // A few keys usually differ because they are being written, and are better left to single reads, which
 // share their repairs. If many are left, a replica is down or behind. Further rounds then replace it or
 // fetch its objects, so that the number of round trips does not depend on the number of keys.
-func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, memory *budget.Share, succeed func(*Read, ReadResult)) (unresolved []*Read) {
+func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, limit *responseLimit, succeed func(*Read, ReadResult)) (unresolved []*Read) {
 	if len(reads) < 2 {
 		return reads
 	}
@@ -158,11 +157,10 @@ func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, memory
 		a.item.batched = true
 		succeed(a.item, result)
 	}
-	held := memory.NewSibling()
-	defer held.Release()
+	defer limit.releaseUnused(0)
 
 	attempts := c.newBatchedReads(ctx, reads)
-	for c.runReadRound(ctx, attempts) {
+	for c.runReadRound(ctx, attempts, limit) {
 		attempts = slices.DeleteFunc(attempts, func(a *batchedRead) bool {
 			if a.needsRepair() {
 				return a.isTooLarge
@@ -173,9 +171,7 @@ func (c *Coordinator) tryBatchedReads(ctx context.Context, reads []*Read, memory
 			}
 			return ok || a.isTooLarge
 		})
-		if !reserveNextRound(attempts, &held) {
-			attempts = nil
-		}
+		attempts = selectForNextRound(attempts, limit)
 	}
 	c.repairBatchedReads(ctx, attempts, complete)
 	return slices.DeleteFunc(slices.Clone(reads), func(r *Read) bool { return r.batched })
@@ -204,16 +200,24 @@ func (c *Coordinator) newBatchedReads(ctx context.Context, reads []*Read) (attem
 }
 
 // runReadRound sends the requests that the attempts need next, and waits for the replies. It returns
-// false if there are none to send.
-func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead) bool {
+// false if there are none to send, or there is no memory for them.
+func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead, limit *responseLimit) bool {
 	var batches []*readBatch
 	now := time.Now()
 	for _, a := range attempts {
-		for i := range a.tally.ReplicasToFetch().All() {
+		for i := range a.postponed.All() {
+			batches = addToReadBatch(batches, a, i, a.askedForObject.Has(i))
+		}
+		isObjectPostponed := a.postponed&a.askedForObject != 0
+		toFetch := a.tally.ReplicasToFetch()
+		if isObjectPostponed {
+			toFetch = 0 // it probably has the same digest
+		}
+		for i := range toFetch.All() {
 			a.tally.RecordObjectRequest(i)
 			batches = addToReadBatch(batches, a, i, true)
 		}
-		withObject := !a.tally.HasObject()
+		withObject := !a.tally.HasObject() && !isObjectPostponed && toFetch == 0
 		for i := a.replacementReplica(a.progress()); i >= 0; i = a.replacementReplica(a.progress()) {
 			a.tally.RecordRequest(i)
 			a.results[i].sentAt = now
@@ -226,24 +230,62 @@ func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead)
 			batches = addToReadBatch(batches, a, i, false)
 		}
 	}
-	if len(batches) == 0 || ctx.Err() != nil {
+	if len(batches) == 0 || ctx.Err() != nil || !reserveRound(ctx, batches, heldBytes(attempts), limit) {
 		return false
 	}
-	c.sendReadBatches(ctx, batches)
+	c.sendReadBatches(ctx, batches, limit.memory)
 	return true
 }
 
-// reserveNextRound reports whether the attempts that a round has left should go on together, and
-// charges their objects to memory. Reads for writes do not, because their writes are then performed singly.
-func reserveNextRound(attempts []*batchedRead, memory *budget.Share) bool {
-	if len(attempts) <= maxSingleReads || attempts[0].options.purpose.isBaseRead() {
+// reserveRound reserves memory for the responses to batches, and sets their limits. It waits for the sizes that
+// replicas have reported. For all other objects, it takes what the budget can spare. held is the size
+// of the objects that unfinished reads have received.
+func reserveRound(ctx context.Context, batches []*readBatch, held int64, limit *responseLimit) bool {
+	var expected, objects int64
+	for _, batch := range batches {
+		expected += batch.expectedBytes
+		objects += batch.objects
+	}
+	room := min(limit.room(), api.MaxBatchBytes)
+	var needed int64
+	for _, batch := range batches {
+		if expected > room {
+			batch.expectedBytes = max(batch.largest, batch.expectedBytes*room/expected)
+		}
+		needed += batch.expectedBytes
+	}
+	if !limit.reserve(ctx, held+needed) {
 		return false
 	}
-	var bytes int64
+
+	spare := limit.memory.GrowSpare(min(objects*guessedObjectSize, room))
+	for _, batch := range batches {
+		bytes := batch.expectedBytes + spare*batch.objects/max(objects, 1)
+		batch.request.MaxBytes = int(max(1, min(bytes, api.MaxBatchBytes)))
+	}
+	return true
+}
+
+// selectForNextRound returns those of the attempts that a round has left which should go on together, and
+// keeps only their memory. Reads for writes go on only if they were postponed, because a write whose replicas
+// fail or differ is performed singly.
+func selectForNextRound(attempts []*batchedRead, limit *responseLimit) []*batchedRead {
+	if len(attempts) <= maxSingleReads || attempts[0].options.purpose.isBaseRead() {
+		attempts = slices.DeleteFunc(attempts, func(a *batchedRead) bool { return a.postponed == 0 })
+	}
+	held := heldBytes(attempts)
+	if held > maxUnresolvedCopies*limit.maxBytes || limit.room() == 0 {
+		return nil
+	}
+	limit.releaseUnused(held)
+	return attempts
+}
+
+func heldBytes(attempts []*batchedRead) (bytes int64) {
 	for _, a := range attempts {
 		bytes += a.objectBytes
 	}
-	return bytes <= maxUnresolvedBytes && memory.TryGrow(bytes)
+	return bytes
 }
 
 // repairBatchedReads repairs the stale replicas of the attempts that have a quorum, and calls complete,
@@ -299,6 +341,13 @@ type readBatch struct {
 	// These are parallel to request.Keys.
 	reads   []*batchedRead
 	indexes []int // of the node in each read's target
+
+	objects int64 // how many are requested
+
+	// These are the sizes that the node has reported for postponed keys.
+	expectedBytes int64 // of the requested objects
+	largest       int64 // of one of those
+	digestBytes   int64 // of the objects that it must read for their digests
 }
 
 // addToReadBatch adds a read to the batch for the replica with the given index, and returns the
@@ -317,6 +366,20 @@ func addToReadBatch(batches []*readBatch, a *batchedRead, index int, withObject 
 	batch.request.Keys = append(batch.request.Keys, replica.BatchKey{Key: t.key, WithObject: withObject})
 	batch.reads = append(batch.reads, a)
 	batch.indexes = append(batch.indexes, index)
+
+	var size int64
+	if a.postponed.Has(index) {
+		size = int64(a.item.size)
+		a.postponed &^= 1 << index
+	}
+	if !withObject {
+		batch.digestBytes += size
+		return batches
+	}
+	a.askedForObject |= 1 << index
+	batch.objects++
+	batch.expectedBytes += size
+	batch.largest = max(batch.largest, size)
 	return batches
 }
 
@@ -336,9 +399,14 @@ func (r readBatchReply) record() {
 			reply.ReadResult = r.results[i].ReadResult
 			reply.full = r.results[i].HasObject
 			reply.err = r.results[i].Err
-			a.item.size = max(a.item.size, r.results[i].Size)
+			a.item.size = max(a.item.size, reply.Size, len(reply.Object))
+			if reply.Size > 0 && a.item.size < replica.LargeObject {
+				a.postponed |= 1 << reply.index
+				continue
+			}
+			// Before peer.ProtocolReadLimits, a full response has digests instead of sizes.
 			isLeftOut := r.batch.request.Keys[i].WithObject && reply.err == nil && !reply.full
-			a.isTooLarge = a.isTooLarge || isLeftOut || r.results[i].Size > 0
+			a.isTooLarge = a.isTooLarge || isLeftOut || reply.Size > 0
 		}
 		a.recordReply(reply)
 	}
@@ -346,12 +414,15 @@ func (r readBatchReply) record() {
 
 // sendReadBatches sends the messages, and records the replies that arrive in time. A node that
 // is slow counts as failed for these reads, if they can do without it or half of the time has passed.
-func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch) {
+//
+// Only a node that has just reported large sizes gets extra time for them, so a dead one is replaced early.
+func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch, memory *budget.Share) {
 	start := time.Now()
 	var maxWait time.Duration
 	for _, batch := range batches {
 		diskTime := time.Duration(len(batch.reads)/replica.MaxDiskReads) * time.Millisecond // 1 ms per read
-		maxWait = max(maxWait, health.ReadFailureTimeout(c.health.Of(batch.to).HedgeDelay())+diskTime)
+		bytes := batch.expectedBytes + min(batch.digestBytes, replica.MaxDigestBytes)
+		maxWait = max(maxWait, health.ReadFailureTimeout(c.health.Of(batch.to).HedgeDelay())+diskTime+transferTime(bytes))
 	}
 	// The messages have a later deadline than maxWait. Otherwise a node that is merely slow would
 	// time out, and its circuit breaker would open.
@@ -374,9 +445,12 @@ func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch)
 	timer := c.startTimer(maxWait)
 	defer c.stopTimer(timer)
 	defer func() {
+		var abandoned int64
 		for batch := range open {
 			readBatchReply{batch: batch, err: context.DeadlineExceeded, took: time.Since(start)}.record()
+			abandoned += int64(batch.request.MaxBytes)
 		}
+		retainUntilReplies(c, memory, abandoned, replies, len(open))
 	}()
 	isOverdue := false
 	for len(open) > 0 {
@@ -423,13 +497,17 @@ func canDoWithout(overdue map[*readBatch]bool) bool {
 // callReadBatch sends one message, or reads from the local replica. It returns one result per key.
 func (c *Coordinator) callReadBatch(ctx context.Context, batch *readBatch) ([]replica.BatchReadResult, error) {
 	if batch.to == c.self {
-		return c.replica.ReadBatch(ctx, batch.layout.Version(), &batch.request), nil
+		return c.replica.ReadBatch(ctx, batch.layout.Version(), &batch.request)
+	}
+	req := batch.request
+	if !c.config.SupportsProtocol(batch.to, peer.ProtocolReadLimits) {
+		req.MaxBytes = 0
 	}
 	size := 32 + len(batch.request.Bucket)
 	for _, k := range batch.request.Keys {
 		size += len(k.Key.Name) + 4
 	}
-	encoded, err := c.callNode(ctx, peer.OpReadBatch, batch.to, batch.layout.Version(), message.Encode(&batch.request, size))
+	encoded, err := c.callNode(ctx, peer.OpReadBatch, batch.to, batch.layout.Version(), message.Encode(&req, size))
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -28,7 +29,7 @@ const (
 // together, and forwards the others with one message per owner. Writes that cannot be batched, for
 // example because the ring is changing, are performed singly. No write waits for another one, which
 // may be waiting for a stalled node.
-func (c *Coordinator) putBatch(ctx context.Context, writes []*Write) {
+func (c *Coordinator) putBatch(ctx context.Context, writes []*Write, memory *budget.Share) {
 	var wg sync.WaitGroup
 	// A semaphore instead of an errgroup, whose Go would block the caller and with it the batched
 	// writes.
@@ -59,7 +60,7 @@ func (c *Coordinator) putBatch(ctx context.Context, writes []*Write) {
 		}
 	}
 	wg.Go(func() { c.forwardBatch(ctx, remote, putSingly) })
-	c.coordinateBatch(ctx, local, putSingly)
+	c.coordinateBatch(ctx, local, memory, putSingly)
 	wg.Wait()
 
 	for _, w := range writes {
@@ -94,13 +95,20 @@ func batchOverdueError() *request.Error {
 
 // coordinateBatch coordinates writes with one update of the local store and one message per
 // replica. It calls putSingly, possibly from several goroutines, for each write that it has not
-// started.
-func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSingly func(*Write)) {
+// started. The objects that the writes read first are charged to the request of memory or, if that is
+// nil, to Config.Memory.
+func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memory *budget.Share, putSingly func(*Write)) {
+	baseMemory := c.config.Memory.NewShare()
+	if memory != nil {
+		baseMemory = memory.NewSibling()
+	}
+	defer baseMemory.Release()
+
 	var writes []batchedWrite
 	var updates []storage.Write // parallel to writes
 	size := 0
 	progress := &batchProgress{}
-	for _, p := range c.planBatch(ctx, items, putSingly) {
+	for _, p := range c.planBatch(ctx, items, &baseMemory, putSingly) {
 		w := c.newWrite(&p.writePlan)
 		w.version.Base = p.base
 		w.batch = progress
@@ -204,7 +212,7 @@ type batchPlan struct {
 
 // planBatch returns the writes that need only one more round, and calls putSingly for the others.
 // It reads the documents for writes in merge buckets, with one message per replica.
-func (c *Coordinator) planBatch(ctx context.Context, items []*Write, putSingly func(*Write)) (plans []*batchPlan) {
+func (c *Coordinator) planBatch(ctx context.Context, items []*Write, memory *budget.Share, putSingly func(*Write)) (plans []*batchPlan) {
 	var reads []*Read
 	awaitingRead := map[*Read]*batchPlan{}
 	for _, item := range items {
@@ -221,8 +229,13 @@ func (c *Coordinator) planBatch(ctx context.Context, items []*Write, putSingly f
 		}
 	}
 
-	unresolved := c.tryBatchedReads(ctx, reads, nil, func(read *Read, current ReadResult) {
+	limit := newResponseLimit(memory, api.MaxBatchBytes, budget.WaitDeadline(ctx))
+	unresolved := c.tryBatchedReads(ctx, reads, limit, func(read *Read, current ReadResult) {
 		p := awaitingRead[read]
+		if limit.add(current.Object) != nil {
+			putSingly(p.item)
+			return
+		}
 		if c.isExpiredByAnyClock(current) || c.shouldPruneRemovedCounters(p.target, &p.options, current.Object) {
 			putSingly(p.item) // it has to read again: see readBase
 			return

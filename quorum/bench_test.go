@@ -19,8 +19,8 @@ type echoPeers struct {
 	digest uint64
 }
 
-func (p *echoPeers) Read(_ context.Context, _ ring.NodeID, _ uint64, _ ring.Key, digestOnly bool, done func(message.ReadResult, error)) {
-	if digestOnly {
+func (p *echoPeers) Read(_ context.Context, _ ring.NodeID, _ uint64, _ ring.Key, mode message.ReadMode, done func(message.ReadResult, error)) {
+	if mode == message.DigestOnly {
 		done(message.ReadResult{Digest: p.digest}, nil)
 		return
 	}

@@ -45,12 +45,13 @@ type writeReply struct {
 	replicaResult
 }
 
-// sendRead asks the replica with the given index for its object (full) or its digest. Unless it
+// sendRead asks the replica with the given index for its object or its digest. Unless it
 // returns an error, exactly one reply goes to replies, which must have room for it.
-func (c *Coordinator) sendRead(t *target, index int, full bool, now, deadline time.Time, replies chan<- readReply) error {
+func (c *Coordinator) sendRead(t *target, index int, mode message.ReadMode, now, deadline time.Time, replies chan<- readReply) error {
 	id := t.replicas[index]
 	key := t.key
 	ringVersion := t.layout.Version()
+	full := mode != message.DigestOnly
 	node := c.health.Of(id)
 	if err := node.BeginRequest(now); err != nil {
 		return err
@@ -58,8 +59,8 @@ func (c *Coordinator) sendRead(t *target, index int, full bool, now, deadline ti
 
 	if id == c.self {
 		c.tasks.run(func() {
-			reply := readReply{index: int32(index), full: true}
-			reply.ReadResult, reply.err = c.replica.Read(id, ringVersion, key, false)
+			reply := readReply{index: int32(index), full: full}
+			reply.ReadResult, reply.err = c.replica.Read(id, ringVersion, key, mode)
 			end := time.Now()
 			node.EndRequest(end, now, "read", message.OutcomeOf(reply.err))
 			reply.took = end.Sub(now)
@@ -68,8 +69,12 @@ func (c *Coordinator) sendRead(t *target, index int, full bool, now, deadline ti
 		return nil
 	}
 
+	remoteMode := mode
+	if mode == message.ObjectIfSmall && !c.config.SupportsProtocol(id, peer.ProtocolReadLimits) {
+		remoteMode = message.WholeObject
+	}
 	c.tasks.add()
-	c.config.Peers.Read(deadlineContext{deadline}, id, ringVersion, key, !full, func(result message.ReadResult, err error) {
+	c.config.Peers.Read(deadlineContext{deadline}, id, ringVersion, key, remoteMode, func(result message.ReadResult, err error) {
 		took := c.recordCall(node, id, peer.OpRead, now, err)
 		replies <- readReply{ReadResult: result, index: int32(index), full: full, err: err, took: took}
 		c.tasks.done()

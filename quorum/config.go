@@ -45,6 +45,9 @@ type Config struct {
 	// CheckProtocol is gossip.Membership.CheckProtocol. If it is nil, all members support every version.
 	CheckProtocol func(version int) error
 
+	// SupportsProtocol is gossip.Membership.SupportsProtocol, and may be nil likewise.
+	SupportsProtocol func(id ring.NodeID, version int) bool
+
 	// CannotConnect reports whether a node is down although gossip may consider it alive. No request is
 	// started that needs it for a quorum. It must not block, and may be nil.
 	CannotConnect func(ring.NodeID) bool
@@ -142,6 +145,9 @@ func (c *Config) validate() error {
 	if c.CheckProtocol == nil {
 		c.CheckProtocol = func(int) error { return nil }
 	}
+	if c.SupportsProtocol == nil {
+		c.SupportsProtocol = func(ring.NodeID, int) bool { return true }
+	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -188,7 +194,7 @@ func (c *Config) validate() error {
 // which message.NotApplied is true, the request never reached the replica's store.
 type Peers interface {
 	// Read calls replica.Replica.Read on another node. done may keep the bytes.
-	Read(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool, done func(message.ReadResult, error))
+	Read(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode, done func(message.ReadResult, error))
 
 	// Write calls replica.Replica.Write on another node. It copies object before it returns.
 	Write(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, object []byte, sync, repair bool, done func(more bool, err error))

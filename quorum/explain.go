@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
@@ -41,13 +42,15 @@ type ReplicaState struct {
 	Hint   bool // Object is a hint that the node holds as a fallback replica
 	Object vclock.Object
 	Digest uint64 // equal for two nodes if and only if their stored objects are
+
+	size int // see message.ReadResult.Size
 }
 
 // Explain asks the replicas of a key what each of them stores, without repairing anything. It lists
 // every owner and pending owner, and the next alwaysListedFallbacks nodes of the preference list.
 // Nodes further down are listed only if they hold a hint. A replica that does not respond is part
-// of the result, and not an error.
-func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, error) {
+// of the result, and not an error. Large objects are reserved in memory, which may be nil.
+func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.Share) (Explanation, error) {
 	if e := c.admitOperation(ctx, &c.listings); e != nil {
 		e.Outcome = ""
 		return Explanation{}, e
@@ -58,8 +61,6 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, e
 		e.Outcome = ""
 		return Explanation{}, e
 	}
-	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
-	defer cancel()
 
 	explanation := Explanation{Partition: t.partition, Token: t.key.Token, Ring: t.layout.Version(), Bucket: t.bucket, Owners: t.ownerCount}
 	preference := t.layout.PreferenceList(t.partition)
@@ -96,20 +97,46 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, e
 	}
 	wg.Wait()
 
+	var bytes int64
+	for i := range states {
+		bytes += int64(states[i].size)
+	}
+	if !memory.Grow(ctx, budget.WaitDeadline(ctx), bytes) {
+		e := request.MemoryError()
+		e.Outcome = ""
+		return Explanation{}, e
+	}
+	for i := range states {
+		if states[i].size > 0 {
+			wg.Go(func() { c.explainReplica(ctx, &t, i, false, &states[i]) })
+		}
+	}
+	wg.Wait()
+
 	withHints := slices.DeleteFunc(states[alwaysListed:], func(s ReplicaState) bool { return !s.Hint })
 	explanation.Replicas = states[:alwaysListed+len(withHints)]
 	return explanation, nil
 }
 
 // explainReplica fills in the state of the node with the given index. If withLeftover is set, a fallback
-// replica without hints reports the object that it still stores from an earlier ring.
+// replica without hints reports the object that it still stores from an earlier ring. For a large
+// object, the first call sets only the size.
 func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, withLeftover bool, state *ReplicaState) {
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
+	defer cancel()
 	start := time.Now()
 	var reply readReply
-	if state.Role == receiptFallback {
+	switch {
+	case state.Role == receiptFallback:
 		reply, state.Hint = c.explainFallback(ctx, t, i, withLeftover)
-	} else {
-		reply = c.readReplica(ctx, t, i, start)
+	case state.size > 0:
+		reply = c.readReplica(ctx, t, i, message.WholeObject)
+	default:
+		reply = c.readReplica(ctx, t, i, message.ObjectIfSmall)
+	}
+	state.size = reply.Size
+	if state.size > 0 {
+		return
 	}
 	state.MS = millis(time.Since(start))
 
@@ -140,10 +167,10 @@ func (c *Coordinator) explainFallback(ctx context.Context, t *target, i int, wit
 }
 
 // readReplica reads the object from one replica, and waits for it until ctx ends.
-func (c *Coordinator) readReplica(ctx context.Context, t *target, i int, now time.Time) readReply {
+func (c *Coordinator) readReplica(ctx context.Context, t *target, i int, mode message.ReadMode) readReply {
 	replies := make(chan readReply, 1)
 	deadline, _ := ctx.Deadline()
-	if err := c.sendRead(t, i, true, now, deadline, replies); err != nil {
+	if err := c.sendRead(t, i, mode, time.Now(), deadline, replies); err != nil {
 		return readReply{err: err}
 	}
 	select {

@@ -419,7 +419,8 @@ func (n *memNode) carry(ctx context.Context, to ring.NodeID, class string, call 
 	})
 }
 
-func (n *memNode) Read(ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, digestOnly bool, done func(message.ReadResult, error)) {
+func (n *memNode) Read(ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, mode message.ReadMode, done func(message.ReadResult, error)) {
+	digestOnly := mode == message.DigestOnly
 	class := "read"
 	if digestOnly {
 		class = "digest"
@@ -430,7 +431,7 @@ func (n *memNode) Read(ctx context.Context, to ring.NodeID, layout uint64, key r
 		var ok bool
 		result, ok, failed = r.serving().Replica().TryRead(n.id, layout, key, digestOnly)
 		if !ok {
-			result, failed = r.serving().Replica().Read(n.id, layout, key, digestOnly)
+			result, failed = r.serving().Replica().Read(n.id, layout, key, mode)
 		}
 	}, func(err error) {
 		if err != nil {

@@ -492,7 +492,7 @@ func TestExplainShowsHints(t *testing.T) {
 		require.NoError(t, err)
 		c.set(func() { clear(c.down); clear(c.dead) })
 		for _, by := range []*memNode{nodes[0], nodes[6]} {
-			got, err := by.coordinator.Explain(t.Context(), key)
+			got, err := by.coordinator.Explain(t.Context(), key, nil)
 			require.NoError(t, err)
 			require.Len(t, got.Replicas, 6)
 			for i, r := range got.Replicas {

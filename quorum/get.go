@@ -58,10 +58,21 @@ func (c *Coordinator) get(ctx context.Context, key ring.Key, options ReadOptions
 		askAll:         options.purpose == everyOwnerRead,
 		sessionBackoff: pacing.Backoff{Initial: 10 * time.Millisecond, Max: 200 * time.Millisecond},
 	}
+	var heldBefore int64
+	if options.Memory != nil {
+		heldBefore = options.Memory.Taken
+	}
 	c.retryUnderNewRing(ctx, func() (conflict ringConflict) {
 		result, conflict, e = r.run(ctx)
 		return conflict
 	})
+
+	// The reservation was an upper bound, or the object has come from a shared repair or a leader.
+	bytes := int64(vclock.EncodedSize(result.Object)) - options.reservedByBatch
+	options.Memory.Shrink(max(heldBefore, bytes))
+	if e == nil && !options.Memory.TryGrow(bytes) {
+		return ReadResult{}, request.MemoryError()
+	}
 	return result, e
 }
 
@@ -113,6 +124,10 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 		}
 
 		switch {
+		case attempt.neededBytes > 0:
+			if e := r.reserve(ctx, attempt.neededBytes); e != nil {
+				return ReadResult{}, ringConflict{}, e
+			}
 		case attempt.needsLeader(result.Object, e) && ctx.Err() == nil:
 			r.options.detach()
 			result, e = r.c.linearizable.readThroughLeader(ctx, r.key, r.options.waitUntil)
@@ -132,6 +147,17 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 			return ReadResult{}, t.ringConflict(attempt.results, t.allReplicas()), e
 		}
 	}
+}
+
+// reserve waits for the memory of a large object, which the next attempt then reads.
+func (r *read) reserve(ctx context.Context, size int64) *request.Error {
+	options := &r.options
+	options.detach()
+	if !options.Memory.Grow(ctx, options.waitForMemoryUntil(ctx), size-options.reservedByBatch) {
+		return request.MemoryError()
+	}
+	options.size = size
+	return nil
 }
 
 // newAttempt returns the next attempt of the read.

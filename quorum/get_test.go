@@ -418,7 +418,7 @@ func TestExplain(t *testing.T) {
 		owners := c.owners(key)
 		held(t, key, owners, "a", "ab", "-", "a")
 		c.down[owners[1].id] = true
-		got, err := owners[4].coordinator.Explain(t.Context(), key)
+		got, err := owners[4].coordinator.Explain(t.Context(), key, nil)
 		require.NoError(t, err)
 		require.Len(t, got.Replicas, 5)
 		require.Len(t, got.Preference, 5)

@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/deadline"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
@@ -289,7 +290,7 @@ func (l *Linearizable) probeLeader(t *target, leader int) {
 		if i == t.self {
 			continue
 		}
-		err := l.c.sendRead(t, i, false, start, start.Add(probeTimeout), replies)
+		err := l.c.sendRead(t, i, message.DigestOnly, start, start.Add(probeTimeout), replies)
 		if err != nil && i == leader {
 			return // its circuit breaker already keeps requests away from it
 		}

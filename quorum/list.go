@@ -88,7 +88,7 @@ type ListOptions struct {
 	Salvage bool
 
 	// Memory is charged for the objects that are read. The listing fails, or ends its page early, if the
-	// share cannot grow. nil means no limit.
+	// share cannot grow in time. Afterwards the share holds only the page. nil means no limit.
 	Memory *budget.Share
 }
 
@@ -182,6 +182,7 @@ type listCandidate struct {
 	digest   uint64 // of the object, if values were requested
 	encoded  []byte // the object, if some replica has sent it
 	volatile bool   // the object may not be on disk on some replica of the quorum
+	leftOut  bool   // some replica has sent only the size
 
 	// valueSize is set only for searches, where Name is a field value of this length followed by the key.
 	valueSize int
@@ -199,7 +200,9 @@ type pager struct {
 	exhausted bool             // there are no entries after position
 	page      ListPage
 
-	readWindow budget.Window // how many keys to read at once
+	readWindow     budget.Window // how many keys to read at once
+	objectBytes    int64         // size of the objects that are kept, including those of scans
+	memoryDeadline time.Time     // when the page stops waiting for memory
 
 	segmentEnd int // with ListOptions.Segments, the first partition after the segment
 }
@@ -313,6 +316,7 @@ func (p *pager) restrictToSegment(partitions int) *request.Error {
 func (p *pager) run(ctx context.Context) (ListPage, *request.Error) {
 	deadline, _ := ctx.Deadline()
 	timeout := time.Until(deadline)
+	p.memoryDeadline = budget.WaitDeadline(ctx)
 	for !p.exhausted && !p.isFull() {
 		roundStart := time.Now()
 		if err := p.runRound(ctx); err != nil {
@@ -340,6 +344,7 @@ func (p *pager) run(ctx context.Context) (ListPage, *request.Error) {
 // is near. The position never moves past an undecided candidate.
 func (p *pager) runRound(ctx context.Context) *request.Error {
 	result, err := p.source.scan(ctx)
+	p.releaseUnused()
 	if err != nil {
 		return err
 	}
@@ -350,6 +355,7 @@ func (p *pager) runRound(ctx context.Context) *request.Error {
 	for len(candidates) > 0 && !p.isFull() {
 		batchStart := time.Now()
 		decided, err := p.source.resolve(ctx, candidates)
+		p.releaseUnused()
 		if decided > 0 {
 			p.position = candidates[decided-1].Position
 		}
@@ -421,6 +427,7 @@ func (p *pager) mergeEntries(result scanResult, end replica.Position) []listCand
 // add merges one replica's entry into the candidate.
 func (c *listCandidate) add(entry replica.ScanEntry, replicasAsked int) {
 	c.size = max(c.size, entry.Size, len(entry.Object))
+	c.leftOut = c.leftOut || entry.Size > 0 && entry.Digest == 0
 	conclusive := entry.State == vclock.Live || entry.Digest != 0
 	if conclusive && entry.Digest == c.digest {
 		c.matching++

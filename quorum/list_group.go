@@ -127,8 +127,9 @@ type groupScanAttempt struct {
 	failed    tally.Set
 	responded tally.Set
 
-	responses []replica.ScanResponse // of the replicas that have responded
-	memoryErr *request.Error         // set if the responses exceed the request's memory budget
+	responses []replica.ScanResponse   // of the replicas that have responded
+	memoryErr *request.Error           // set if the responses exceed the request's memory budget
+	reserved  [tally.MaxReplicas]int64 // bytes for the objects of each replica
 }
 
 // groupReply is the outcome of the request to one replica.
@@ -167,6 +168,7 @@ func (a *groupScanAttempt) run(ctx context.Context) *request.Error {
 	// Any further replica may be replacing the one that was asked for the objects.
 	sendWithObjects := func(i int) { a.send(ctx, i, true) }
 	err := a.collectReplies(ctx, a.progress, sendWithObjects, a.record)
+	a.retainAbandoned()
 	switch {
 	case a.memoryErr != nil:
 		return a.memoryErr
@@ -176,6 +178,16 @@ func (a *groupScanAttempt) run(ctx context.Context) *request.Error {
 		return a.quorumError(err)
 	}
 	return nil
+}
+
+// retainAbandoned charges the objects that replicas are still reading when the attempt ends.
+func (a *groupScanAttempt) retainAbandoned() {
+	open := a.progress().open
+	var bytes int64
+	for i := range open.All() {
+		bytes += a.reserved[i]
+	}
+	retainUntilReplies(a.c, a.source.options.Memory, bytes, a.replies, open.Count())
 }
 
 // askQuorum sends the initial requests. Only one replica is asked for objects: the local one if it is
@@ -233,6 +245,10 @@ func (a *groupScanAttempt) send(ctx context.Context, i int, withObjects bool) {
 	req := a.source.newScanRequest()
 	req.Partitions = []int{a.target.partition}
 	req.Page = &replica.PageQuery{Span: a.source.span, WithDigests: wantsValues, WithObjects: wantsValues && withObjects}
+	if req.Page.WithObjects { // those that do not fit are read as a batch
+		a.reserved[i] = a.source.options.Memory.GrowSpare(int64(min(req.Limit*guessedObjectSize, replica.MaxScanBytes)))
+		req.MaxBytes = max(1, int(a.reserved[i]))
+	}
 
 	c := a.c
 	node := a.target.replicas[i]

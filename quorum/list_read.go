@@ -22,8 +22,8 @@ func (p *pager) newRead(name string, size int) *Read {
 }
 
 // readKeys performs as one batch about as many of the reads as fit on the page. It returns the length of
-// the prefix that has succeeded, which is at least 1 unless there is an error or no read. The caller must
-// charge the objects that it keeps to ListOptions.Memory.
+// the prefix that has succeeded, which is at least 1 unless there is an error or no read. The objects stay
+// charged to ListOptions.Memory until releaseUnused.
 func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *request.Error) {
 	if len(reads) == 0 {
 		return 0, nil
@@ -34,10 +34,7 @@ func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *req
 		maxBytes += read.size // the caller has chosen these to fit, except for the last
 	}
 
-	// This share ends before the caller charges the objects, or a large one could never be listed.
-	memory := p.options.Memory.NewSibling()
-	p.c.readAll(ctx, reads, maxBytes, &memory)
-	memory.Release()
+	p.c.readAll(ctx, reads, newResponseLimit(p.options.Memory, maxBytes, p.memoryDeadline))
 
 	for done < len(reads) && !errors.As(reads[done].Err, &err) {
 		done++
@@ -56,9 +53,13 @@ func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *req
 		for _, read := range reads {
 			*read = *p.newRead(read.Key.Name, read.size)
 		}
+		p.releaseUnused()
 		return p.readKeys(ctx, reads[:1])
 	case done > 0 && err != nil && err.Code == api.CodeTooLarge:
 		return done, nil
 	}
 	return done, err
 }
+
+// releaseUnused returns the memory of everything that the page has reserved or read, but does not keep.
+func (p *pager) releaseUnused() { p.options.Memory.Shrink(max(p.objectBytes, int64(p.page.Size))) }

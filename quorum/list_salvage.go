@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
@@ -57,6 +56,11 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 	plan := s.assignToLiveOwners(layout, settings.N)
 	req := s.newScanRequest()
 	req.Page = &replica.PageQuery{Span: s.span, WithDigests: true, WithObjects: true, Salvage: true}
+	// The first object of a response may have any size, and cannot be left to a later read.
+	reserved := s.page.Size + max(len(plan.partitions)*replica.MaxScanBytes, settings.N*int(s.c.config.MaxValue))
+	if !s.options.Memory.Grow(ctx, s.memoryDeadline, int64(reserved)) {
+		return scanResult{}, request.MemoryError()
+	}
 	scans := s.scanner.sendAll(ctx, plan, req)
 	foundSurvivors := s.recordSurvivors(scans)
 	if foundSurvivors {
@@ -78,7 +82,8 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 			}
 		}
 	}
-	if !s.options.Memory.TryGrow(int64(size)) {
+	s.objectBytes = int64(size)
+	if !s.options.Memory.TryGrow(s.objectBytes) {
 		return scanResult{}, request.MemoryError()
 	}
 	s.recordMissing(plan, scans, settings.N)
@@ -182,7 +187,7 @@ func (s *salvageSource) readTombstones(ctx context.Context, name string) (object
 		if !s.isAlive(id) {
 			continue
 		}
-		reply := s.c.readReplica(ctx, &t, i, time.Now())
+		reply := s.c.readReplica(ctx, &t, i, message.WholeObject)
 		if ctx.Err() != nil {
 			return nil, s.scanner.timeoutError(t.layout, []nodeScan{{node: id, err: reply.err}}, ctx.Err())
 		}

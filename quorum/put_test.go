@@ -558,7 +558,7 @@ func TestNoRing(t *testing.T) {
 		errorOf(t, err, api.CodeNotReady)
 		_, err = node.coordinator.List(t.Context(), "b", ListOptions{Limit: 1})
 		errorOf(t, err, api.CodeNotReady)
-		_, err = node.coordinator.Explain(t.Context(), key)
+		_, err = node.coordinator.Explain(t.Context(), key, nil)
 		errorOf(t, err, api.CodeNotReady)
 		errorOf(t, node.buckets.Set(t.Context(), "b", request.DefaultBucket), api.CodeNotReady)
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
@@ -46,14 +47,18 @@ type readAttempt struct {
 	fallbacks     *fallbackCandidates
 	fallbackCalls int
 
+	objectMode     message.ReadMode // of the requests for objects
+	askedForObject tally.Set
+
 	objectBytes int64 // size of the objects read
 	repaired    int   // replicas written by read repair
 
 	// These say how the attempt ended.
-	outOfMemory    bool // ReadOptions.Memory could not hold the objects
-	digestMismatch bool // the replicas differ, and the attempt does not repair them itself
-	behindSession  bool // the session has seen versions that the replicas asked do not have
-	sessionLost    bool // the session has seen versions that no node has any more
+	neededBytes    int64 // a replica has reported this size instead of its object, so the result is void
+	outOfMemory    bool  // ReadOptions.Memory could not hold the objects
+	digestMismatch bool  // the replicas differ, and the attempt does not repair them itself
+	behindSession  bool  // the session has seen versions that the replicas asked do not have
+	sessionLost    bool  // the session has seen versions that no node has any more
 }
 
 func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt {
@@ -61,6 +66,7 @@ func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt
 	return readAttempt{
 		quorumCall:   quorumCall[readReply]{c: c, target: *t, op: "read", results: make([]replicaResult, len(t.replicas))},
 		options:      options,
+		objectMode:   options.objectMode(),
 		linearizable: t.bucket.Linearizable,
 		candidates:   t.need.CountedReplicas() | included,
 		included:     included,
@@ -80,6 +86,7 @@ func (a *readAttempt) run(ctx context.Context) (ReadResult, *request.Error) {
 		}
 	}
 	defer a.releaseTimer()
+	defer a.retainAbandoned()
 
 	a.sendFirstRequests(ctx)
 	if a.tally.InFlight() != 0 {
@@ -118,6 +125,14 @@ func (a *readAttempt) run(ctx context.Context) (ReadResult, *request.Error) {
 		}
 		a.behindSession = ctx.Err() == nil
 		return ReadResult{}, a.sessionError(ctx.Err())
+	}
+}
+
+// retainAbandoned charges the large objects that replicas are still reading when the attempt ends.
+func (a *readAttempt) retainAbandoned() {
+	open := a.tally.InFlight()
+	if bytes := a.options.size * int64((open & a.askedForObject).Count()); bytes > 0 {
+		retainUntilReplies(a.c, a.options.Memory, bytes, a.replies, open.Count())
 	}
 }
 
@@ -169,7 +184,7 @@ func (a *readAttempt) awaitQuorum(ctx context.Context) *request.Error {
 	send := func(i int) { a.askSpareReplica(ctx, i) }
 	err := a.collectReplies(ctx, check, send, a.recordReply)
 	switch {
-	case a.outOfMemory:
+	case a.outOfMemory, a.neededBytes > 0:
 		return request.MemoryError()
 	case errors.Is(err, errNoQuorum):
 		return a.quorumError(nil)
@@ -197,7 +212,7 @@ func (a *readAttempt) sendFollowUpRequests(ctx context.Context) quorumProgress {
 		verdict := a.tally.Verdict()
 		needsOwner := verdict == tally.Won && a.isAbsenceUnconfirmed()
 		switch {
-		case a.outOfMemory, verdict == tally.Won && !needsOwner:
+		case a.outOfMemory, a.neededBytes > 0, verdict == tally.Won && !needsOwner:
 			return quorumProgress{verdict: tally.Won}
 		case verdict == tally.NeedsFetch && !a.repairsItself:
 			a.digestMismatch = true
@@ -296,7 +311,12 @@ func (a *readAttempt) send(ctx context.Context, i int, full bool, now time.Time)
 	case a.nextReplica(a.progress()) >= 0:
 		deadline = halfway(now, deadline)
 	}
-	reply.err = a.c.sendRead(t, i, full, now, deadline, a.replyChannel())
+	mode := message.DigestOnly
+	if reply.full {
+		mode = a.objectMode
+		a.askedForObject |= 1 << i
+	}
+	reply.err = a.c.sendRead(t, i, mode, now, deadline, a.replyChannel())
 	if reply.err != nil {
 		a.recordReply(reply)
 	}
@@ -332,6 +352,11 @@ func (a *readAttempt) recordReply(reply readReply) {
 		a.tally.RecordFailure(i)
 		return
 	}
+	if reply.Size > 0 {
+		a.neededBytes = max(a.neededBytes, int64(reply.Size))
+		a.tally.RecordFailure(i)
+		return
+	}
 	mayDiscard := !a.askAll && !a.tally.HasResponded(i)
 	discarded := mayDiscard && a.discardIfStale(i, reply.Freshness, a.tally.Failed)
 	if discarded {
@@ -358,7 +383,7 @@ func (a *readAttempt) recordReply(reply readReply) {
 			return
 		}
 		a.objectBytes += int64(len(reply.Object))
-		a.outOfMemory = !a.options.Memory.TryGrow(a.objectBytes)
+		a.outOfMemory = !a.options.Memory.TryGrow(a.objectBytes - a.options.reservedByBatch)
 	}
 	a.tally.RecordObject(i, reply.Digest, object, reply.StableTimestamp)
 }

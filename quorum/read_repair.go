@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
@@ -30,7 +31,8 @@ type readRepairKey struct {
 	need              tally.RequiredQuorums
 	sloppy            bool
 	absenceNeedsOwner bool
-	level             request.Level // see syncsRepairs
+	level             request.Level    // see syncsRepairs
+	objectMode        message.ReadMode // a large object is repaired only for reads that have reserved it
 }
 
 // readRepair is one shared, repairing read. It starts after all reads that wait for it, so its
@@ -53,16 +55,18 @@ type readRepair struct {
 // progress and has since arrived. retry is true if the shared read timed out while the caller still
 // has time.
 func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (result ReadResult, retry bool, e *request.Error) {
-	repair, isNew := c.enqueueReadRepair(ctx, &a.target, a.options.R)
+	repair, isNew := c.enqueueReadRepair(ctx, &a.target, a.options.R, a.objectMode)
 	a.options.detach()
 	select {
 	case <-repair.done:
 	case <-ctx.Done():
+		retainUntilReplies(c, a.options.Memory, a.options.size, repair.done, 1)
 		return ReadResult{}, false, a.newError(api.CodeQuorumTimeout, ctx.Err(), a.failedReplicas(nil), "the replicas hold different versions, and read repair did not finish in time: try again, or use a longer timeout")
 	}
 
 	a.tally = repair.attempt.tally
 	a.results = repair.attempt.results
+	a.neededBytes = max(a.neededBytes, repair.attempt.neededBytes)
 	if repair.err != nil {
 		copied := *repair.err // each caller modifies its own
 		retry = !isNew && copied.Code == api.CodeQuorumTimeout && ctx.Err() == nil
@@ -82,8 +86,8 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 
 // enqueueReadRepair returns a repair of the target's key that has not started yet. It creates one
 // if needed.
-func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target, level request.Level) (_ *readRepair, isNew bool) {
-	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, absenceNeedsOwner: t.absenceNeedsOwner, level: level}
+func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target, level request.Level, mode message.ReadMode) (_ *readRepair, isNew bool) {
+	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, absenceNeedsOwner: t.absenceNeedsOwner, level: level, objectMode: mode}
 	c.readRepairs.mu.Lock()
 	defer c.readRepairs.mu.Unlock()
 	previous := c.readRepairs.latest[key]
@@ -93,6 +97,7 @@ func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target, level re
 
 	repair := &readRepair{done: make(chan struct{}), attempt: c.newReadAttempt(t, ReadOptions{R: level, FullReceipt: true})}
 	repair.attempt.repairsItself = true
+	repair.attempt.objectMode = mode
 	if c.readRepairs.latest == nil {
 		c.readRepairs.latest = map[readRepairKey]*readRepair{}
 	}
@@ -246,9 +251,9 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 }
 
 // repairHedgeDelay returns how long a read repair may take before one more owner is written to: 100
-// ms plus the time for size bytes at 10 MB/s, but at most a quarter of the remaining time.
+// ms plus the time to transfer size bytes, but at most a quarter of the remaining time.
 func repairHedgeDelay(ctx context.Context, size int) time.Duration {
-	delay := 100*time.Millisecond + time.Duration(size)*100*time.Nanosecond
+	delay := 100*time.Millisecond + transferTime(int64(size))
 	if deadline, ok := ctx.Deadline(); ok {
 		delay = min(delay, time.Until(deadline)/4)
 	}

@@ -320,7 +320,7 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 			c.adopt(change[2])
 			_, ok, err := leaves.coordinator.Replica().TryRead("peer", 3, key, false)
 			if !ok {
-				_, err = leaves.coordinator.Replica().Read("peer", 3, key, false)
+				_, err = leaves.coordinator.Replica().Read("peer", 3, key, message.WholeObject)
 			}
 			assert.Equal(t, uint64(4), message.NewerRingVersion(err))
 			assert.Equal(t, health.Stale, message.OutcomeOf(err))
@@ -726,7 +726,7 @@ func TestExplainWhileTheRingChanges(t *testing.T) {
 		defer c.close()
 		c.adopt(change[1])
 		held(t, key, []*memNode{c.node(1), c.node(2), c.node(3), c.node(4), c.node(5)}, "a", "a", "a", "ab", "")
-		got, err := c.node(2).coordinator.Explain(t.Context(), key)
+		got, err := c.node(2).coordinator.Explain(t.Context(), key, nil)
 		require.NoError(t, err)
 		require.Len(t, got.Preference, 3)
 		require.Len(t, got.Replicas, 5)

@@ -289,9 +289,9 @@ func (check *readCheck) askOthers() (_ <-chan readReply, asked int) {
 			replies <- readReply{ReadResult: result, index: int32(i), err: err, took: time.Since(now)}
 		}
 		if id != c.self {
-			c.config.Peers.Read(deadlineContext{deadline}, id, t.layout.Version(), t.key, false, deliver)
+			c.config.Peers.Read(deadlineContext{deadline}, id, t.layout.Version(), t.key, message.WholeObject, deliver)
 			asked++
-		} else if c.startDiskWork(0, func() { deliver(c.replica.Read(id, t.layout.Version(), t.key, false)) }) {
+		} else if c.startDiskWork(0, func() { deliver(c.replica.Read(id, t.layout.Version(), t.key, message.WholeObject)) }) {
 			asked++
 		}
 	}

@@ -98,7 +98,7 @@ type silentPeers struct {
 	reads atomic.Int64
 }
 
-func (p *silentPeers) Read(ctx context.Context, _ ring.NodeID, _ uint64, _ ring.Key, _ bool, done func(message.ReadResult, error)) {
+func (p *silentPeers) Read(ctx context.Context, _ ring.NodeID, _ uint64, _ ring.Key, _ message.ReadMode, done func(message.ReadResult, error)) {
 	p.reads.Add(1)
 	deadline, _ := ctx.Deadline()
 	time.AfterFunc(time.Until(deadline), func() { done(message.ReadResult{}, context.DeadlineExceeded) })

@@ -184,7 +184,7 @@ func TestExpiredValues(t *testing.T) {
 		o := nodes[1].store.object(ring.NewKey("b", "k"))
 		assert.Equal(t, 1, o.CountValues(), "stored")
 		assert.NotZero(t, o.Siblings[0].Expiry, "stored")
-		explained, err := nodes[0].coordinator.Explain(t.Context(), ring.NewKey("b", "k"))
+		explained, err := nodes[0].coordinator.Explain(t.Context(), ring.NewKey("b", "k"), nil)
 		require.NoError(t, err)
 		assert.Equal(t, 1, explained.Replicas[1].Object.CountValues())
 		// The context of a read covers the expired versions. A blind write replaces them too.

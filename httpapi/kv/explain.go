@@ -36,7 +36,7 @@ func (h *Handlers) Explain(c *call.Call, query ExplainQuery) error {
 	}
 	ctx, cancel := c.Context()
 	defer cancel()
-	explanation, err := h.config.Coordinator.Explain(ctx, ring.NewKey(c.BucketID, c.Key))
+	explanation, err := h.config.Coordinator.Explain(ctx, ring.NewKey(c.BucketID, c.Key), &c.Memory)
 	if err != nil {
 		return err
 	}

@@ -34,8 +34,8 @@ const (
 	// sends a reset.
 	maxPendingKeys = 20_000
 
-	// watchBatchBytes is the size of the values that a stream aims to read at once. It is far below the
-	// limit of a batch, because a stream holds them until its client has received them.
+	// watchBatchBytes is the size of the values that a stream aims to read at once. It is half of the
+	// limit of quorum.ReadOptions.Streamed.
 	watchBatchBytes = 256 << 10
 
 	// maxSinglesAfterRefusal is how many keys a stream reads one by one before it tries another batch.
@@ -173,7 +173,7 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 			singles--
 			count = 1
 		}
-		err := s.sendKeys(ctx, keys[:count], &window)
+		postponed, err := s.sendKeys(ctx, keys[:count], &window)
 		if isInvalidRead(err) || s.call.Response.IsBroken() || ctx.Err() != nil {
 			return false
 		}
@@ -181,14 +181,14 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 			singles = min(count, maxSinglesAfterRefusal) // a node that refuses batches may still read single keys
 			continue
 		}
-		keys = keys[count:]
+		keys = append(keys[count:], postponed...)
 	}
 	return true
 }
 
 // sendKeys reads keys in one batch, sends those that it could read, and reports their sizes to window. It
-// returns an error if the whole batch has failed, or if a read is invalid.
-func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budget.Window) error {
+// returns the keys that did not fit, and an error if the whole batch has failed, or if a read is invalid.
+func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budget.Window) (postponed []string, _ error) {
 	memory := s.call.Memory.NewSibling()
 	defer memory.Release()
 	reads := make([]quorum.Read, len(keys))
@@ -196,7 +196,7 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budge
 		reads[i] = s.newRead(key, &memory)
 	}
 	if err := s.handlers.readForWatcher(ctx, s.call, s.handlers.watchReads, reads); err != nil {
-		return err
+		return nil, err
 	}
 
 	for i, read := range reads {
@@ -207,10 +207,13 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budge
 			delete(s.pending, keys[i])
 		}
 		if isInvalidRead(read.Err) || s.call.Response.IsBroken() || ctx.Err() != nil {
-			return read.Err
+			return nil, read.Err
+		}
+		if hasCode(read.Err, api.CodeTooLarge) {
+			postponed = append(postponed, keys[i])
 		}
 	}
-	return nil
+	return postponed, nil
 }
 
 // newRead returns a read for readForWatcher. A sloppy one could miss the change, and no further notification
@@ -221,9 +224,11 @@ func (s *watchStream) newRead(key string, memory *budget.Share) quorum.Read {
 
 // isInvalidRead reports whether retrying a read cannot help, because the bucket has become one that
 // rejects the stream's level. When the client reconnects, it gets a suitable level or an error.
-func isInvalidRead(err error) bool {
+func isInvalidRead(err error) bool { return hasCode(err, api.CodeInvalidArgument) }
+
+func hasCode(err error, code api.Code) bool {
 	rejection, ok := errors.AsType[*request.Error](err)
-	return ok && rejection.Code == api.CodeInvalidArgument
+	return ok && rejection.Code == code
 }
 
 // scheduleExpiry arranges to read a key again if no owner will announce the expiry of one of its values.

@@ -5,6 +5,21 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
+// ReadMode says what a read of one key returns besides the digest.
+type ReadMode uint8
+
+const (
+	// WholeObject returns the object.
+	WholeObject ReadMode = iota
+
+	// DigestOnly returns no object.
+	DigestOnly
+
+	// ObjectIfSmall is WholeObject, but returns only ReadResult.Size instead of reading a large object from disk.
+	// It needs peer.ProtocolReadLimits.
+	ObjectIfSmall
+)
+
 // ReadResult is a replica's response to a read of one key.
 type ReadResult struct {
 	// Object is in its canonical encoding. It is nil if the key was never written, or if only the
@@ -26,6 +41,10 @@ type ReadResult struct {
 
 	// Freshness says whether the replica is catching up in the key's replica group.
 	Freshness Freshness
+
+	// Size, unless 0, means that the key was not read, and that reading it takes about this many bytes. The
+	// other fields are then unset.
+	Size int
 }
 
 // Write is a write that a replica has received. replica.Replica.Write documents the fields.

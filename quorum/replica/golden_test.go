@@ -42,7 +42,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Wire("read batch response", ReadBatchResponse{Results: []BatchReadResult{
 			{ReadResult: read, HasObject: true},
 			{ReadResult: message.ReadResult{Digest: 4}},
-			{Size: 5, Err: refusal},
+			{ReadResult: message.ReadResult{Size: 5}, Err: refusal},
 		}}),
 		golden.Wire("fallback request", FallbackRequest{Key: key, Owner: "n", Sync: true, Object: []byte("object")}),
 		golden.Wire("fallback response", FallbackResponse{RingVersion: 1, Digest: 2, Object: []byte("object")}),

@@ -3,6 +3,7 @@ package replica
 import (
 	"math"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -98,6 +99,10 @@ func (m *WriteBatchResponse) Wire(c *wire.Codec) {
 type ReadBatchRequest struct {
 	Bucket string
 	Keys   []BatchKey
+
+	// MaxBytes limits the objects in the response. 0 means api.MaxBatchBytes, and is the only value before
+	// peer.ProtocolReadLimits.
+	MaxBytes int
 }
 
 // BatchKey is one key of a ReadBatchRequest.
@@ -111,7 +116,12 @@ func (m *ReadBatchRequest) Wire(c *wire.Codec) {
 	wire.Text(c, &m.Bucket)
 	wire.List(c, &m.Keys, 2, func(k *BatchKey) {
 		hasToken := !c.Reading && k.Key.IsRelocated()
-		c.Bools(&k.WithObject, &hasToken)
+		hasLimit := k == &m.Keys[0] && m.MaxBytes > 0 // the request has no flags of its own
+		c.Bools(&k.WithObject, &hasToken, &hasLimit)
+		if hasLimit {
+			c.Check(k == &m.Keys[0], "misplaced limit")
+			wire.Int(c, &m.MaxBytes, 1, api.MaxBatchBytes)
+		}
 		wire.Text(c, &k.Key.Name)
 		if c.Reading {
 			k.Key = ring.NewKey(m.Bucket, k.Key.Name)
@@ -134,9 +144,7 @@ type BatchReadResult struct {
 	// HasObject is false if the result holds only the digest.
 	HasObject bool
 
-	// Size is set, together with Err, if the object was not read because it may have this many bytes.
-	Size int
-
+	// Err is also set together with Size.
 	Err error
 }
 

@@ -1,9 +1,9 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -16,12 +16,11 @@ import (
 // MaxDiskReads is how many keys of one batch a replica reads from disk concurrently.
 const MaxDiskReads = 8
 
-// LargeObject is the size in bytes from which batches and listings learn the size of an object before they
-// read it.
+// LargeObject is the size in bytes from which an object on disk needs a read of its own instead of a batch.
 const LargeObject = 1 << 20
 
-// errLargeObject leaves a key of a batch to a read of its own.
-var errLargeObject = message.NewRefusal("the object is too large to be read in a batch")
+// smallObject is the size in bytes below which the store may not know the size of an object before it reads it.
+const smallObject = 256 << 10
 
 // TryRead is like Read, but reads from memory only and never blocks. If ok is false, call Read.
 func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error) {
@@ -41,11 +40,16 @@ func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, diges
 	return result, ok, nil
 }
 
-// Read returns the object of a key, or only its digest. The bytes are shared with the store and
+// Read returns the object of a key, or only its digest or size. The bytes are shared with the store and
 // must not be modified.
-func (r *Replica) Read(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (message.ReadResult, error) {
+func (r *Replica) Read(_ ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode) (message.ReadResult, error) {
+	if mode == message.ObjectIfSmall {
+		if size := r.store.ReadSize(key, smallObject); size >= smallObject {
+			return message.ReadResult{Size: size}, nil
+		}
+	}
 	result, err := r.readAndRevalidate(ringVersion, key, func() ([]byte, uint64, error) { return r.store.Get(key) })
-	if digestOnly {
+	if mode == message.DigestOnly {
 		result.Object = nil
 	}
 	return result, err
@@ -128,7 +132,11 @@ func (r *Replica) HandleReadBatch(ctx context.Context, _ ring.NodeID, ringVersio
 	if err != nil {
 		return nil, message.NewRefusal("reads: %v", err)
 	}
-	response := ReadBatchResponse{Results: r.ReadBatch(ctx, ringVersion, &req)}
+	results, err := r.ReadBatch(ctx, ringVersion, &req)
+	if err != nil {
+		return nil, err
+	}
+	response := ReadBatchResponse{Results: results}
 	size := 16
 	for i := range response.Results {
 		size += len(response.Results[i].Object) + 32
@@ -136,57 +144,78 @@ func (r *Replica) HandleReadBatch(ctx context.Context, _ ring.NodeID, ringVersio
 	return message.Encode(&response, size), nil
 }
 
-// ReadBatch reads many keys, starting with those in memory, and returns one result per key. Once
-// the objects exceed api.MaxBatchBytes, it returns only digests. Of a large object on disk, it returns
-// only the size.
-func (r *Replica) ReadBatch(ctx context.Context, ringVersion uint64, req *ReadBatchRequest) []BatchReadResult {
-	var mu sync.Mutex
-	var size int64 // of the objects included so far; guarded by mu
-	limitSize := func(result *BatchReadResult, wantObject bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		fits := size == 0 || size+int64(len(result.Object)) <= api.MaxBatchBytes
-		if !wantObject || result.Err != nil || !fits {
-			result.Object = nil
-			return
-		}
-		result.HasObject = true
-		size += int64(len(result.Object))
-	}
-
+// ReadBatch reads many keys, starting with those in memory, and returns one result per key. Of the objects
+// beyond the request's limit, and of large ones on disk, it returns only the size.
+func (r *Replica) ReadBatch(ctx context.Context, ringVersion uint64, req *ReadBatchRequest) ([]BatchReadResult, error) {
+	limit := newReadLimit(cmp.Or(req.MaxBytes, api.MaxBatchBytes))
 	results := make([]BatchReadResult, len(req.Keys))
 	var onDisk []int
 	for i, k := range req.Keys {
-		result := &results[i]
 		var inMemory bool
-		result.ReadResult, inMemory, result.Err = r.TryRead("", ringVersion, k.Key, !k.WithObject)
+		results[i], inMemory = r.tryReadWithin(ctx, limit, ringVersion, k)
 		if !inMemory {
 			onDisk = append(onDisk, i)
-			continue
 		}
-		limitSize(result, k.WithObject)
 	}
 
 	var readers errgroup.Group
 	readers.SetLimit(MaxDiskReads)
 	for _, i := range onDisk {
 		readers.Go(func() error {
-			result := &results[i]
-			k := req.Keys[i]
-			result.Err = ctx.Err()
-			if result.Err != nil {
-				return nil
-			}
-			if size := r.store.ReadSize(k.Key, LargeObject); size >= LargeObject {
-				result.Size = size
-				result.Err = errLargeObject
-				return nil
-			}
-			result.ReadResult, result.Err = r.Read("", ringVersion, k.Key, !k.WithObject)
-			limitSize(result, k.WithObject)
+			results[i] = r.readWithin(ctx, limit, ringVersion, req.Keys[i])
 			return nil
 		})
 	}
 	_ = readers.Wait() // errors are reported per key
-	return results
+	return results, limit.err
+}
+
+// tryReadWithin is TryRead for one key of a batch.
+func (r *Replica) tryReadWithin(ctx context.Context, limit *readLimit, ringVersion uint64, k BatchKey) (_ BatchReadResult, ok bool) {
+	if size := limit.sizeIfReached(k.WithObject); size > 0 {
+		return leftOut(size), true
+	}
+	result, ok, err := r.TryRead("", ringVersion, k.Key, !k.WithObject)
+	if !ok || err != nil {
+		return BatchReadResult{Err: err}, ok
+	}
+	if !limit.admit(ctx, k.WithObject, len(result.Object), 0) {
+		return leftOut(len(result.Object)), true
+	}
+	return BatchReadResult{ReadResult: result, HasObject: k.WithObject}, true
+}
+
+// readWithin is Read for one key of a batch.
+func (r *Replica) readWithin(ctx context.Context, limit *readLimit, ringVersion uint64, k BatchKey) BatchReadResult {
+	if err := ctx.Err(); err != nil {
+		return BatchReadResult{Err: err}
+	}
+	expected, fits := r.admitFromDisk(ctx, limit, k)
+	if !fits {
+		return leftOut(expected)
+	}
+	result, err := r.Read("", ringVersion, k.Key, message.WholeObject)
+	if err != nil {
+		return BatchReadResult{Err: err}
+	}
+	fits = limit.admit(ctx, k.WithObject, len(result.Object), expected)
+	if !k.WithObject {
+		result.Object = nil
+	} else if !fits {
+		return leftOut(len(result.Object))
+	}
+	return BatchReadResult{ReadResult: result, HasObject: k.WithObject}
+}
+
+// admitFromDisk returns the expected size of an object that is not cached, and whether it may be read.
+func (r *Replica) admitFromDisk(ctx context.Context, limit *readLimit, k BatchKey) (size int, fits bool) {
+	if size := limit.sizeIfReached(k.WithObject); size > 0 {
+		return size, false
+	}
+	size = r.store.ReadSize(k.Key, smallObject)
+	return size, size < LargeObject && limit.admit(ctx, k.WithObject, size, 0)
+}
+
+func leftOut(size int) BatchReadResult {
+	return BatchReadResult{ReadResult: message.ReadResult{Size: size}, Err: errLeftOut}
 }

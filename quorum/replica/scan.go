@@ -7,14 +7,15 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// maxPageBytes bounds the objects in one ScanResponse, unless the first object alone is larger.
-const maxPageBytes = 4 << 20
+// MaxScanBytes bounds the objects in one ScanResponse. In a salvage, the first object alone may be larger.
+const MaxScanBytes = 4 << 20
 
 // A scan checks its context once per this many entries.
 const (
@@ -43,6 +44,7 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 		layout:   own,
 		bucket:   settings,
 		req:      req,
+		limit:    newReadLimit(min(cmp.Or(req.MaxBytes, MaxScanBytes), MaxScanBytes)),
 		response: ScanResponse{Done: true, Page: req.Page},
 	}
 	isSearch := req.Page != nil && req.Page.Search != nil
@@ -96,10 +98,11 @@ type scanner struct {
 	layout   *ring.Layout
 	bucket   request.Bucket
 	req      *ScanRequest
+	limit    *readLimit
 	response ScanResponse
 
 	scanned     int // index entries examined
-	objectBytes int // bytes of the objects read
+	objectBytes int // bytes of the objects that a salvage has read
 	totalSize   int // sum of ScanEntry.Size
 }
 
@@ -187,13 +190,13 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		}
 		if req.Page != nil {
 			var fits bool
-			fits, readErr = s.completeGroupEntry(&entry)
+			fits, readErr = s.completeGroupEntry(ctx, &entry)
 			if !fits {
 				s.response.Done = false
 				return false
 			}
 		}
-		if req.MaxBytes > 0 {
+		if req.MaxBytes > 0 && req.listsWholePartitions() {
 			entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position), LargeObject)
 			s.totalSize += entry.Size
 		}
@@ -221,44 +224,74 @@ func (s *scanner) keyAt(position Position) ring.Key {
 
 // completeGroupEntry fills in the fields that an entry of a key group has beyond the index. It
 // returns false if the entry does not fit into the response, or after an error.
-func (s *scanner) completeGroupEntry(entry *ScanEntry) (fits bool, err error) {
+func (s *scanner) completeGroupEntry(ctx context.Context, entry *ScanEntry) (fits bool, err error) {
 	key := s.keyAt(entry.Position)
-	if s.req.Page.WithDigests {
-		if err := s.readObject(key, entry); err != nil {
-			return false, err
-		}
-		if s.objectBytes > 0 && s.objectBytes+len(entry.Object) > maxPageBytes {
-			return false, nil
-		}
-		s.objectBytes += len(entry.Object)
-		if !s.req.Page.WithObjects {
-			entry.Object = nil
-		}
+	fits = true
+	switch {
+	case s.req.isSalvage():
+		fits, err = s.salvageObject(ctx, key, entry)
+	case s.req.Page.WithDigests:
+		err = s.readObject(ctx, key, entry)
 	}
 	// As with a read, the response must not depend on data that a power loss could undo.
 	entry.Dirty = s.replica.config.Dirty.isDirty(key)
-	return true, nil
+	return fits && err == nil, err
 }
 
-// readObject sets the digest of an entry, and its object unless a cached digest is enough.
-func (s *scanner) readObject(key ring.Key, entry *ScanEntry) (err error) {
+// salvageObject sets the object and the digest of an entry, and reports whether they fit. It cannot leave an
+// object to a quorum read.
+func (s *scanner) salvageObject(ctx context.Context, key ring.Key, entry *ScanEntry) (fits bool, err error) {
+	total := s.objectBytes + s.replica.store.ReadSize(key, LargeObject)
+	if s.objectBytes > 0 && total > MaxScanBytes {
+		return false, nil
+	}
+	if !budget.ShareOf(ctx).Grow(ctx, budget.WaitDeadline(ctx), responseCopies*int64(max(total, MaxScanBytes))) {
+		return false, errNoMemory
+	}
+	entry.Object, entry.Digest, err = s.replica.store.Get(key)
+	isFirst := s.objectBytes == 0
+	s.objectBytes += len(entry.Object)
+	return isFirst || s.objectBytes <= MaxScanBytes, err
+}
+
+// readObject sets the digest of an entry, and its object if that was requested. Of an object that does not
+// fit, it sets only the size, which leaves the key to a quorum read.
+func (s *scanner) readObject(ctx context.Context, key ring.Key, entry *ScanEntry) (err error) {
 	r := s.replica
-	if !s.req.Page.WithObjects {
-		var cached bool
-		_, entry.Digest, cached = r.store.TryGet(key, true)
-		if cached && !r.mustCheckBallot(key) {
+	withObject := s.req.Page.WithObjects
+	entry.Size = s.limit.sizeIfReached(withObject)
+	if entry.Size > 0 {
+		return nil
+	}
+
+	expected := 0
+	object, digest, cached := r.store.TryGet(key, !withObject)
+	if !withObject && r.mustCheckBallot(key) {
+		object, digest, cached = r.store.TryGet(key, false)
+	}
+	if !cached {
+		var fits bool
+		expected, fits = r.admitFromDisk(ctx, s.limit, BatchKey{Key: key, WithObject: withObject})
+		if !fits {
+			entry.Size = expected
 			return nil
 		}
+		object, digest, err = r.store.Get(key)
+		if err != nil {
+			return err
+		}
 	}
-	entry.Object, entry.Digest, err = r.store.Get(key)
-	if err != nil {
-		return err
-	}
-	if !s.req.isSalvage() && r.checkStoredBallot(key, entry.Object) != nil {
-		// This replica does not count for the key, so a quorum read must decide.
-		entry.Object = nil
-		entry.Digest = 0
-		entry.State = vclock.Mixed
+
+	switch {
+	case !s.limit.admit(ctx, withObject, len(object), expected):
+		entry.Size = len(object)
+	case r.checkStoredBallot(key, object) != nil:
+		entry.State = vclock.Mixed // this replica does not count for the key, so a quorum read must decide
+	case withObject:
+		entry.Object = object
+		entry.Digest = digest
+	default:
+		entry.Digest = digest
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ type ScanRequest struct {
 	After      Position   // start after this entry
 	Limit      int        // maximum number of entries to return
 	MaxScanned int        // maximum number of index entries to examine
-	MaxBytes   int        // unless 0, report the sizes of the objects, and stop once they add up to this
+	MaxBytes   int        // unless 0, report the sizes of the objects, and stop once they add up to this; but see WithObjects
 	Partitions []int      // ascending
 	Page       *PageQuery // nil = list whole partitions
 }
@@ -49,7 +49,7 @@ func (q *ScanRequest) listsWholePartitions() bool {
 type PageQuery struct {
 	Span
 	WithDigests bool         // include the digest of each key's object
-	WithObjects bool         // include the object too
+	WithObjects bool         // include the object too, or only its size beyond ScanRequest.MaxBytes
 	Search      *SearchQuery // nil = scan a key group
 
 	// Salvage also returns the keys for which the replica does not count in read quorums. With an
@@ -189,7 +189,7 @@ type ScanEntry struct {
 	Dirty     bool         // key groups: the object may not be on disk yet
 	Digest    uint64       // with PageQuery.WithDigests
 	Object    []byte       // with PageQuery.WithObjects
-	Size      int          // with ScanRequest.MaxBytes: see Local.ReadSize
+	Size      int          // with ScanRequest.MaxBytes: see Local.ReadSize; in a key group, set only if the object was left out
 	ValueSize int          // searches: the length of the value in Name
 }
 

@@ -48,9 +48,7 @@ func (t *transaction) runReadOnly(ctx context.Context) (Result, *request.Error) 
 }
 
 func (s *snapshot) take(ctx context.Context) (e *request.Error) {
-	memory := s.t.request.Memory.NewSibling()
-	defer memory.Release()
-	s.objects, e = s.read(ctx, s.t.keys, &memory)
+	s.objects, e = s.read(ctx, s.t.keys, s.t.request.Memory)
 	if e != nil || len(s.objects) == 1 {
 		return e
 	}

@@ -1,0 +1,124 @@
+package quorum
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// All reads follow one rule: a replica returns no more than the coordinator has reserved memory for, and reports
+// the sizes of the rest. The coordinator waits briefly for that much memory, and asks again. See
+// docs/design/read.md.
+
+const (
+	// guessedObjectSize is how many bytes a read asks the budget to spare for an object of unknown size.
+	guessedObjectSize = 16 << 10
+
+	// maxStreamedBytes limits the objects of a batch with ReadOptions.Streamed.
+	maxStreamedBytes = 512 << 10
+)
+
+// responseLimit limits the objects that a batch returns to maxBytes, and charges them to
+// the request's memory. The first object may be larger. It is safe for concurrent use.
+type responseLimit struct {
+	maxBytes  int64
+	baseline  int64     // bytes of memory that the request held before the reads
+	waitUntil time.Time // for memory
+
+	mu      sync.Mutex // guards the fields below
+	memory  *budget.Share
+	bytes   int64 // of the objects so far
+	refused bool  // an object did not fit, so reading more would probably be in vain
+}
+
+func newResponseLimit(memory *budget.Share, maxBytes int, waitUntil time.Time) *responseLimit {
+	l := &responseLimit{memory: memory, maxBytes: int64(maxBytes), waitUntil: waitUntil}
+	if memory != nil {
+		l.baseline = memory.Taken
+	}
+	return l
+}
+
+// room returns how many more bytes are worth reading.
+func (l *responseLimit) room() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.refused {
+		return 0
+	}
+	return max(0, l.maxBytes-l.bytes)
+}
+
+// reserve waits until the request holds the given bytes beyond the objects so far, and reports whether it does.
+func (l *responseLimit) reserve(ctx context.Context, bytes int64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.memory.Grow(ctx, l.waitUntil, l.baseline+l.bytes+bytes)
+}
+
+// releaseUnused returns the reserved memory, except that of the objects so far, and keep more bytes.
+func (l *responseLimit) releaseUnused(keep int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.memory.Shrink(l.baseline + l.bytes + keep)
+}
+
+// adopt takes over the memory of a single read. If that were released, a waiting request would get it.
+func (l *responseLimit) adopt(sibling *budget.Share) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	sibling.MoveTo(l.memory)
+}
+
+// add accounts for an object. If it returns an error, the object does not fit, and the client must
+// read it again.
+func (l *responseLimit) add(object vclock.Object) *request.Error {
+	size := int64(vclock.EncodedSize(object))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.bytes > 0 && l.bytes+size > l.maxBytes {
+		l.refused = true
+		return responseFullError()
+	}
+	if !l.memory.TryGrow(l.baseline + l.bytes + size) {
+		return request.MemoryError()
+	}
+	l.bytes += size
+	return nil
+}
+
+func responseFullError() *request.Error {
+	return request.Reject(api.CodeTooLarge, "not read: the response to this batch has reached its limit of %d MiB; request this key again", api.MaxBatchBytes>>20)
+}
+
+// retainUntilReplies keeps the bytes of abandoned requests to replicas charged until count replies have arrived.
+// Clients that give up could otherwise start any amount of work. The charge ends after Config.Timeout, so
+// that a stalled disk does not take the memory for reading from other replicas.
+func retainUntilReplies[Reply any](c *Coordinator, memory *budget.Share, bytes int64, replies <-chan Reply, count int) {
+	if count == 0 {
+		return
+	}
+	retained := memory.Retain(bytes)
+	if retained.Taken == 0 {
+		return
+	}
+	c.tasks.run(func() {
+		defer retained.Release()
+		timeout := time.After(c.config.Timeout)
+		for range count {
+			select {
+			case <-replies:
+			case <-timeout:
+				return
+			}
+		}
+	})
+}
+
+// transferTime returns how long a busy but healthy replica may take for some bytes: 10 MB/s.
+func transferTime(bytes int64) time.Duration { return time.Duration(bytes) * 100 * time.Nanosecond }
