@@ -146,7 +146,7 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
-test-system: e2e faults clients conformance dynamodb openapi deploy-test browser ## level 3: real processes, faults, containers, releases, the clients, the AWS SDKs, the browser
+test-system: e2e faults burst clients conformance dynamodb openapi deploy-test browser ## level 3: real processes, faults, containers, releases, the clients, the AWS SDKs, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
@@ -197,7 +197,7 @@ planted: ## check that the tests find every bug in internal/test/mutants
 	$(TEST) ./internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
-RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|clients|conformance|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|github.com/rondodb/rondo/ring$$')
+RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|burst|clients|conformance|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|github.com/rondodb/rondo/ring$$')
 
 # These libraries only compute, and take much of the time if they are instrumented. A library with
 # generics must not be added: its uninstrumented instances would be shared, and cause false reports.
@@ -236,6 +236,10 @@ e2e: ## commands, documented examples and ring changes on real processes; needs 
 .PHONY: faults
 faults: ## kills, partitions, full disks, power loss, proxies; needs root, ip, tc, nft, mkfs.ext4, nginx, haproxy
 	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 8 ./internal/test/faults
+
+.PHONY: burst
+burst: ## bursts of requests on nodes with 1 GiB; needs root. RONDO_EFFORT=nightly runs the whole table, RUN=TestBurst/SIZE/ROW a part
+	$(SYSTEM_TEST) -run '$(value RUN)' ./internal/test/burst $(BURSTFLAGS)
 
 .PHONY: clients
 clients: ## strict type checks and unit tests of the Python and TypeScript clients; needs mypy, python3-httpx, node, tsc

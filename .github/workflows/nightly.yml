@@ -30,6 +30,8 @@ jobs:
             command: make replay-check SEEDS=5 FIRST="$(date +%s)"
           - name: upgrade
             command: make upgrade-test
+          - name: bursts
+            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly TIMEOUT=5h
           - name: vulnerabilities
             command: make vulncheck
           - name: YCSB driver

@@ -1,0 +1,278 @@
+//go:build system
+
+package burst
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/dynamotable/item"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
+)
+
+const (
+	memoryLimit = 1 << 30 // of each node, as in the Helm chart
+
+	// minKeys keeps the requests for the largest values from all waiting for one key.
+	minKeys = 4
+
+	// waitLimit bounds the waits before and after a burst.
+	waitLimit    = 30 * time.Second
+	pollInterval = 50 * time.Millisecond
+)
+
+// bucketSettings holds the buckets of the rows. "items" is a DynamoDB table.
+var bucketSettings = map[string]string{
+	"docs":      `{"index":["t"]}`,
+	"grouped":   `{"group":"/"}`,
+	"merged":    `{"resolve":"merge"}`,
+	"registers": `{"consistency":"linearizable"}`,
+	"watched":   `{"n":3}`,
+	"mixed":     `{"n":3}`,
+	"feed":      `{"keep_changes":"48h"}`,
+	"items": `{"TableName":"items","BillingMode":"PAY_PER_REQUEST",
+		"KeySchema":[{"AttributeName":"p","KeyType":"HASH"},{"AttributeName":"s","KeyType":"RANGE"}],
+		"AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"s","AttributeType":"S"}]}`,
+}
+
+// cluster is three secured nodes with values of one size. Bursts go to the first node.
+type cluster struct {
+	nodes  []*proc.Process
+	config client.Config // of the built-in admin
+	http   *http.Client  // for all requests but those of bursts
+
+	size int    // of a value, in bytes
+	keys int    // in each bucket
+	text []byte // a JSON string that all requests share
+
+	operator, heavy, light *api.User
+
+	isUsable  bool              // false if the next cell must recreate the cluster
+	tokens    map[string]string // $token of each bucket that exists
+	probedRow string            // the last row whose request was sent alone
+	bursts    int               // makes $new unique
+}
+
+// newCluster prepares a cluster without starting it.
+func newCluster(t *testing.T, program string, size int) *cluster {
+	dir := t.TempDir()
+	nodes, err := proc.Loopback(program, dir, "burst", 3)
+	require.NoError(t, err)
+	require.NoError(t, proc.Secure(nodes, filepath.Join(dir, "secret")))
+	for _, node := range nodes {
+		node.Prefix = []string{"sh", "-c", `echo $$ > "$0/cgroup.procs" && exec "$@"`, newCgroup(t)}
+		node.Env = []string{"GOMEMLIMIT=", "GOGC="}
+	}
+	t.Cleanup(func() { assert.NoError(t, proc.KillAll(nodes)) })
+
+	config, err := nodes[0].Client()
+	require.NoError(t, err)
+	config.TLS.CurvePreferences = []tls.CurveID{tls.X25519} // handshakes take much of a cell's time
+	config.TLS.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+	random := make([]byte, (size-len(`{"t":1,"text":""}`))/2)
+	rand.Read(random)
+	return &cluster{
+		nodes:  nodes,
+		config: config,
+		http:   &http.Client{Transport: &http.Transport{TLSClientConfig: config.TLS, MaxIdleConnsPerHost: len(lightRequests)}, Timeout: waitLimit},
+		size:   size,
+		keys:   max(minKeys, valuesPerBatch(size)),
+		text:   fmt.Appendf(nil, `"%x"`, random),
+	}
+}
+
+// newCgroup returns the directory of a new cgroup with memoryLimit, and without swap.
+func newCgroup(t *testing.T) string {
+	root := "/sys/fs/cgroup"
+	limitFile := "memory.max"
+	swapFile := "memory.swap.max"
+	if _, err := os.Stat(root + "/memory/memory.limit_in_bytes"); err == nil { // cgroup v1
+		root += "/memory"
+		limitFile = "memory.limit_in_bytes"
+		swapFile = "memory.swappiness"
+	}
+	dir, err := os.MkdirTemp(root, "rondo-burst-")
+	if err != nil {
+		effort.Missing(t, "needs root, to create a cgroup: "+err.Error())
+	}
+	t.Cleanup(func() {
+		assert.NoError(t, poll.Wait(waitLimit, pollInterval, func() error { return os.Remove(dir) }))
+	})
+	if _, err := os.Stat(filepath.Join(dir, limitFile)); err != nil {
+		effort.Missing(t, "needs the memory controller of cgroups: "+err.Error())
+	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, limitFile), []byte(strconv.Itoa(memoryLimit)), 0))
+	_ = os.WriteFile(filepath.Join(dir, swapFile), []byte("0"), 0) // a kernel without swap lacks the file
+	return dir
+}
+
+// recreate starts the nodes without any earlier data, and adds the users and the light client's bucket.
+func (c *cluster) recreate(t *testing.T) {
+	require.NoError(t, proc.KillAll(c.nodes))
+	for _, node := range c.nodes {
+		require.NoError(t, os.RemoveAll(node.Data))
+	}
+	c.http.CloseIdleConnections()
+	c.tokens = map[string]string{}
+	c.probedRow = ""
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+	defer cancel()
+	require.NoError(t, proc.StartAll(ctx, c.nodes))
+
+	var grants []string
+	for bucket := range bucketSettings {
+		grants = append(grants, "read "+bucket, "write "+bucket)
+	}
+	c.operator = c.addUser(t, "operator", "admin")
+	c.heavy = c.addUser(t, "heavy", grants...)
+	c.light = c.addUser(t, "light", "read light", "write light", "read light-large")
+	c.mustSend(t, row{target: "PATCH /v1/buckets/light", body: `{"index":["t"]}`})
+	for _, node := range c.nodes {
+		for _, r := range lightRequests {
+			poll.Until(t, r.target, waitLimit, pollInterval, func() error {
+				return c.send(c.newRequest(node, c.light, r, 0)).err()
+			})
+		}
+	}
+}
+
+func (c *cluster) addUser(t *testing.T, name string, grants ...string) *api.User {
+	user, err := inspect.Ask(t.Context(), c.inspect(c.nodes[0]), func(ctx context.Context, node *client.Client) (*api.User, error) {
+		return admin.AddUser(ctx, node, name, api.UserChange{Grants: grants})
+	})
+	require.NoError(t, err)
+	return user
+}
+
+func (c *cluster) inspect(node *proc.Process) inspect.Node {
+	return inspect.Node{Name: node.Name, URL: node.URL(), As: &c.config}
+}
+
+// mustSend repeats a request of the operator until it succeeds, and returns the start of the response.
+func (c *cluster) mustSend(t *testing.T, r row) string {
+	var last result
+	poll.Until(t, r.target+r.operation, waitLimit, pollInterval, func() error {
+		last = c.send(c.newRequest(c.nodes[0], c.operator, r, 0))
+		return last.err()
+	})
+	return last.detail
+}
+
+var tokenPattern = regexp.MustCompile(`"resume_token":"([^"]+)"`)
+
+func (c *cluster) createBucket(t *testing.T, bucket string) {
+	if bucket == "items" {
+		c.mustSend(t, row{operation: "CreateTable", body: bucketSettings[bucket]})
+	} else {
+		c.mustSend(t, row{target: "PATCH /v1/buckets/" + bucket, body: bucketSettings[bucket]})
+	}
+	poll.Until(t, "a resume token", waitLimit, pollInterval, func() error {
+		lines := c.mustSend(t, row{target: "GET /v1/watch/" + bucket + "?wait=200ms"})
+		for _, match := range tokenPattern.FindAllStringSubmatch(lines, -1) {
+			c.tokens[bucket] = match[1]
+		}
+		return poll.Expect(c.tokens[bucket] != "", "got %q", lines)
+	})
+	c.fill(t, bucket)
+}
+
+// fill writes the keys g/0, g/1 and so on.
+func (c *cluster) fill(t *testing.T, bucket string) {
+	if bucket == "items" {
+		for first := 0; first < c.keys; first += 25 {
+			puts := repeat(`{"PutRequest":{"Item":{"p":{"S":"g"},"s":{"S":"g/$i"},"text":{"S":$text}}}}`, ",", first, min(first+25, c.keys))
+			c.mustSend(t, row{operation: "BatchWriteItem", body: `{"RequestItems":{"items":[` + puts + `]}}`})
+		}
+		return
+	}
+	target := "POST /v1/kv/" + bucket + "?timeout=20s"
+	if bucket == "mixed" || bucket == "feed" {
+		// Small values make a stream read many keys at once, and then it meets the large ones.
+		c.mustSend(t, row{target: target, body: "[" + repeat(`{"put":"small/$i","value":1}`, ",", 0, 600) + "]"})
+	}
+	step := valuesPerBatch(c.size)
+	for first := 0; first < c.keys; first += step {
+		puts := repeat(`{"put":"g/$i","value":$value}`, ",", first, min(first+step, c.keys))
+		c.mustSend(t, row{target: target, body: "[" + puts + "]"})
+	}
+}
+
+// valuesPerBatch leaves room for the keys below api.MaxBatchBytes.
+func valuesPerBatch(size int) int {
+	return max(1, min(api.MaxBatch, 16_000_000/size))
+}
+
+// listLength returns how many values fit into a request. It is 0 if the row cannot take this size.
+func (c *cluster) listLength(r row) int {
+	if r.isDynamoDB() && c.size > item.MaxSize {
+		return 0
+	}
+	if limit, isLimited := listLimits[r.name]; isLimited {
+		return min(c.keys, limit.elements, limit.bytes/(c.size+margin))
+	}
+	return valuesPerBatch(c.size)
+}
+
+// awaitIdle waits until the nodes have released all that a burst has taken, or until one has died.
+func (c *cluster) awaitIdle(t *testing.T) error {
+	for _, node := range c.nodes {
+		gauges := []string{"rondo_http_body_bytes", "rondo_watchers", "rondo_http_in_flight"}
+		err := poll.Wait(waitLimit, pollInterval, func() error {
+			if !node.Running() {
+				return nil
+			}
+			metrics, err := c.inspect(node).Metrics(t.Context())
+			if err != nil {
+				return err
+			}
+			for _, gauge := range gauges {
+				if value := metrics.Sum(gauge); value != 0 {
+					return fmt.Errorf("%s of %s is %.0f", gauge, node.Name, value)
+				}
+			}
+			return nil
+		})
+		if err != nil || !node.Running() {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *cluster) resetPeaks(t *testing.T) {
+	for _, node := range c.nodes {
+		require.NoError(t, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", node.PID()), []byte("5"), 0))
+	}
+}
+
+// peaks returns each node's highest resident memory since resetPeaks in MiB, or 0 if it has died.
+func (c *cluster) peaks() []int {
+	var peaks []int
+	for _, node := range c.nodes {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", node.PID()))
+		_, rest, _ := strings.Cut(string(status), "VmHWM:")
+		var kibibytes int
+		_, _ = fmt.Sscan(rest, &kibibytes)
+		peaks = append(peaks, kibibytes>>10)
+	}
+	return peaks
+}
