@@ -3,7 +3,6 @@ package kv
 import (
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -34,6 +33,9 @@ const (
 	// sends a reset.
 	maxPendingKeys = 20_000
 
+	// pendingKeyBytes is the memory for a pending key, whose text the streams share.
+	pendingKeyBytes = 16
+
 	// watchBatchBytes is the size of the values that a stream aims to read at once. It is half of the
 	// limit of quorum.ReadOptions.Streamed.
 	watchBatchBytes = 256 << 10
@@ -57,7 +59,7 @@ type watchStream struct {
 	sentSinceToken bool      // keys have been sent since the token last advanced
 	lastHeartbeat  time.Time // when the stream was last caught up, or last repeated its token
 
-	pending   map[string]bool   // keys that have changed, and are still to be read and sent
+	pending   []string          // keys that have changed, and are still to be read and sent
 	retry     pacing.Backoff    // between attempts to read pending keys
 	sentETags map[string]string // by key; suppresses duplicates, since each owner reports a change
 	expiries  map[string]int64  // by key: when to read it again because a value expires, in Unix ns
@@ -72,7 +74,6 @@ func newStream(h *Handlers, c *call.Call, watcher *watch.Watcher, level request.
 		isEventStream: c.WantsEventStream(),
 		resumeToken:   since,
 		lastHeartbeat: time.Now(),
-		pending:       map[string]bool{},
 		retry:         pacing.Backoff{Initial: 100 * time.Millisecond, Max: time.Second},
 		sentETags:     map[string]string{},
 		expiries:      map[string]int64{},
@@ -135,11 +136,9 @@ func (s *watchStream) run(ctx context.Context) {
 // enqueueChanges adds the changed and the expired keys to s.pending. If changes may have been
 // missed, or too many are pending, it sends a reset in place of the changed keys.
 func (s *watchStream) enqueueChanges(changes watch.Changes) {
-	for _, key := range changes.Keys {
-		s.pending[key] = true
-	}
+	s.addPending(changes.Keys)
 	if changes.Reset || len(s.pending) > maxPendingKeys {
-		clear(s.pending)
+		s.pending = nil
 		reason := api.ResetChangesNotKept
 		if s.resumeToken == "" {
 			reason = api.ResetNoToken
@@ -147,11 +146,22 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 		s.sendReset(reason, changes.ResumeToken)
 	}
 
+	var expired []string
 	for key, expiry := range s.expiries {
 		if s.call.Now().UnixNano() > expiry {
-			s.pending[key] = true
+			expired = append(expired, key)
 			delete(s.expiries, key)
 		}
+	}
+	s.addPending(expired)
+}
+
+// addPending adds keys to s.pending, without duplicates. It takes over the slice.
+func (s *watchStream) addPending(keys []string) {
+	if len(keys) > 0 {
+		keys = append(keys, s.pending...)
+		slices.Sort(keys)
+		s.pending = slices.Compact(keys)
 	}
 }
 
@@ -164,7 +174,13 @@ func (s *watchStream) sendReset(reason api.ResetReason, token string) {
 
 // sendPendingKeys sends each pending key that can be read. It returns false if the stream must end.
 func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
-	keys := slices.Collect(maps.Keys(s.pending))
+	keys := s.pending
+	s.pending = nil // collects those that fail
+	defer s.call.Memory.Release()
+	if !s.call.Memory.TryGrow(pendingKeyBytes * int64(len(keys))) {
+		return false // the client resumes with its token
+	}
+
 	var window budget.Window
 	singles := 0 // how many of the next keys to read one by one
 	for len(keys) > 0 {
@@ -181,13 +197,17 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 			singles = min(count, maxSinglesAfterRefusal) // a node that refuses batches may still read single keys
 			continue
 		}
+		if err != nil {
+			s.pending = append(s.pending, keys[0])
+		}
 		keys = append(keys[count:], postponed...)
 	}
 	return true
 }
 
 // sendKeys reads keys in one batch, sends those that it could read, and reports their sizes to window. It
-// returns the keys that did not fit, and an error if the whole batch has failed, or if a read is invalid.
+// returns the keys that did not fit, and adds the others to s.pending. It returns an error instead if the whole
+// batch has failed, or if a read is invalid.
 func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budget.Window) (postponed []string, _ error) {
 	memory := s.call.Memory.NewSibling()
 	defer memory.Release()
@@ -204,13 +224,14 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budge
 			window.Observe(vclock.EncodedSize(read.Result.Object))
 			s.scheduleExpiry(keys[i], read.Result.Object)
 			s.sendKey(keys[i], read.Result.Object)
-			delete(s.pending, keys[i])
 		}
 		if isInvalidRead(read.Err) || s.call.Response.IsBroken() || ctx.Err() != nil {
 			return nil, read.Err
 		}
 		if hasCode(read.Err, api.CodeTooLarge) {
 			postponed = append(postponed, keys[i])
+		} else if read.Err != nil {
+			s.pending = append(s.pending, keys[i])
 		}
 	}
 	return postponed, nil
