@@ -262,7 +262,7 @@ func (b *batch) appendResponse(t *batchTable, entry *batchEntry, read *quorum.Re
 	if entry.err != nil {
 		return nil
 	}
-	if err := b.reserveBriefly(int64(cap(b.Response.Buf)) + footprint(read.Result.Object)); err != nil {
+	if err := b.reserveForItem(read.Result.Object); err != nil {
 		return err
 	}
 	found, err := t.decodeItem(entry.key, read.Result.Object)

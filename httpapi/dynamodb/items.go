@@ -80,7 +80,7 @@ func (x *operationCall) getItem() error {
 	if err != nil {
 		return err
 	}
-	if err := x.reserve(footprint(result.Object)); err != nil {
+	if err := x.reserveForItem(result.Object); err != nil {
 		return err
 	}
 	found, err := t.decodeItem(x.Key, result.Object)

@@ -259,7 +259,7 @@ func (p *page) listOnce() error {
 	}
 
 	for i := 0; i < len(listed.Keys) && !p.isFull(); i++ {
-		if err := p.reserveBriefly(int64(cap(p.Response.Buf)) + footprint(listed.Objects[i])); err != nil {
+		if err := p.reserveForItem(listed.Objects[i]); err != nil {
 			return err
 		}
 		p.add(listed.Keys[i], listed.Objects[i])

@@ -9,9 +9,11 @@ import (
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/kv"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Coordinator is a kv.Coordinator that also offers turns; see quorum.Turn.
@@ -112,6 +114,16 @@ func (x *operationCall) reserve(bytes int64) error {
 // reserveBriefly makes room for memory that is garbage before the next reservation is made.
 func (x *operationCall) reserveBriefly(bytes int64) error {
 	if !x.Memory.TryGrow(x.reserved + bytes) {
+		return request.MemoryError()
+	}
+	return nil
+}
+
+// reserveForItem is reserveBriefly for adding an object that was read to the response. It waits, because a
+// refusal would waste the read, and pass its memory to the next request, which would fail likewise.
+func (x *operationCall) reserveForItem(object vclock.Object) error {
+	bytes := x.reserved + int64(cap(x.Response.Buf)) + footprint(object)
+	if !x.Memory.Grow(x.ctx, budget.WaitDeadline(x.ctx), bytes) {
 		return request.MemoryError()
 	}
 	return nil
