@@ -24,6 +24,10 @@ const (
 	// maxSingleReads bounds how many reads of one batch are performed singly at the same time.
 	maxSingleReads = 16
 
+	// spareReadSlots bounds those for all batches of a node together, beyond one for each. Like
+	// maxBatchRepairs, it keeps batches from taking all requests that may be in flight to a peer.
+	spareReadSlots = 256
+
 	// maxBatchRepairs bounds how many keys all batches of a node repair at the same time. It leaves most of
 	// the requests that may be in flight to a peer to other clients.
 	maxBatchRepairs = 256
@@ -86,6 +90,7 @@ func (c *Coordinator) readAll(ctx context.Context, reads []*Read, limit *respons
 
 	var singles errgroup.Group
 	singles.SetLimit(maxSingleReads)
+	ownSlot := make(chan struct{}, 1)
 	unassigned := reserved
 	for _, r := range unresolved {
 		size := int64(r.size)
@@ -97,6 +102,8 @@ func (c *Coordinator) readAll(ctx context.Context, reads []*Read, limit *respons
 		unassigned -= size
 		lacksMemory := size > 0 && !isReserved
 		singles.Go(func() error {
+			release := takeSlot(ownSlot, c.spareReads)
+			defer release()
 			if result, e := c.readSingly(ctx, r, limit, lacksMemory); e != nil {
 				fail(r, e)
 			} else {
@@ -115,6 +122,9 @@ func (c *Coordinator) readSingly(ctx context.Context, r *Read, limit *responseLi
 	}
 	if lacksMemory {
 		return ReadResult{}, request.MemoryError()
+	}
+	if err := ctx.Err(); err != nil { // each key would still send its requests
+		return ReadResult{}, &request.Error{Code: api.CodeQuorumTimeout, Detail: "the timeout ended before the key was read: request fewer keys, or increase the timeout", Err: err}
 	}
 	share := limit.memory.NewSibling()
 	defer limit.adopt(&share)

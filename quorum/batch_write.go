@@ -36,14 +36,9 @@ func (c *Coordinator) putBatch(ctx context.Context, writes []*Write, memory *bud
 	slots := make(chan struct{}, maxSingleWrites)
 	putSingly := func(w *Write) {
 		wg.Go(func() {
-			taken := slots
-			select {
-			case slots <- struct{}{}:
-			case c.spareWrites <- struct{}{}:
-				taken = c.spareWrites
-			}
+			release := takeSlot(slots, c.spareWrites)
+			defer release()
 			w.setResult(c.put(ctx, w.Key, w.Value, w.Options))
-			<-taken
 		})
 	}
 

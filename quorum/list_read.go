@@ -15,6 +15,29 @@ import (
 // report the sizes of small objects. A default page begins with 128 keys.
 const assumedObjectSize = 128 << 10
 
+// A key that is being read takes about 2 KiB, however small its value. So long pages take turns.
+const (
+	maxKeysInPages = 32_000 // of all pages of a node
+	shortPageKeys  = 128    // up to this many keys are not counted
+)
+
+// awaitTurn waits until the page may decide about the keys of a scan. After a success, the caller must call release.
+func (p *pager) awaitTurn(ctx context.Context, result scanResult) (release func(), _ *request.Error) {
+	var keys int64
+	for _, response := range result.responses {
+		keys = max(keys, int64(len(response.Entries)))
+	}
+	if keys <= shortPageKeys {
+		return func() {}, nil
+	}
+	ctx, cancel := context.WithDeadline(ctx, p.memoryDeadline)
+	defer cancel()
+	if err := p.c.pageKeys.Acquire(ctx, request.UserOf(ctx), keys); err != nil {
+		return nil, request.LimitError(err)
+	}
+	return func() { p.c.pageKeys.Release(keys) }, nil
+}
+
 // newRead returns the read of a key whose object may have size bytes, or 0 if that is unknown. The quorum is
 // strict, because fallback replicas would report the key as missing.
 func (p *pager) newRead(name string, size int) *Read {

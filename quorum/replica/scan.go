@@ -17,6 +17,10 @@ import (
 // MaxScanBytes bounds the objects in one ScanResponse. In a salvage, the first object alone may be larger.
 const MaxScanBytes = 4 << 20
 
+// maxQueryNameBytes bounds the names in the response for a key group or a search, of which hundreds may
+// be in memory at once.
+const maxQueryNameBytes = 128 << 10
+
 // A scan checks its context once per this many entries.
 const (
 	listCheckInterval   = 1024
@@ -103,6 +107,7 @@ type scanner struct {
 
 	scanned     int // index entries examined
 	objectBytes int // bytes of the objects that a salvage has read
+	nameBytes   int // of the entries found
 	totalSize   int // sum of ScanEntry.Size
 }
 
@@ -130,7 +135,8 @@ func (s *scanner) recordExamined(ctx context.Context, position Position, checkIn
 	withinLimits := s.scanned < s.req.MaxScanned && len(s.response.Entries) < s.req.Limit
 	canceled := s.scanned%checkInterval == 0 && ctx.Err() != nil
 	fillsPage := s.req.MaxBytes > 0 && s.totalSize >= s.req.MaxBytes
-	s.response.Done = withinLimits && !fillsPage && !canceled
+	hasLongNames := s.nameBytes >= maxQueryNameBytes && !s.req.listsWholePartitions()
+	s.response.Done = withinLimits && !hasLongNames && !fillsPage && !canceled
 	return s.response.Done
 }
 
@@ -201,6 +207,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 			s.totalSize += entry.Size
 		}
 		s.response.Entries = append(s.response.Entries, entry)
+		s.nameBytes += len(name)
 		return s.recordExamined(ctx, entry.Position, checkInterval)
 	}
 

@@ -70,6 +70,7 @@ func (s *scanner) scanSpans(ctx context.Context, spans []Span) error {
 	visit := func(entry string, valueSize int) bool {
 		if strings.HasPrefix(entry[valueSize:], s.req.Prefix) {
 			s.response.Entries = append(s.response.Entries, searchEntry(entry, valueSize))
+			s.nameBytes += len(entry)
 		}
 		return s.recordExamined(ctx, Position{Name: entry}, searchCheckInterval)
 	}
