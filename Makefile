@@ -146,7 +146,7 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
-test-system: e2e faults burst clients conformance dynamodb openapi deploy-test browser ## level 3: real processes, faults, containers, releases, the clients, the AWS SDKs, the browser
+test-system: e2e faults clients conformance dynamodb openapi deploy-test browser burst ## level 3: real processes, faults, containers, releases, the clients, the AWS SDKs, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours

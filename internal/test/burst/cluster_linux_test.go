@@ -43,6 +43,7 @@ const (
 // bucketSettings holds the buckets of the rows. "items" is a DynamoDB table.
 var bucketSettings = map[string]string{
 	"docs":      `{"index":["t"]}`,
+	"remote":    `{"n":1,"index":["t"]}`,
 	"grouped":   `{"group":"/"}`,
 	"merged":    `{"resolve":"merge"}`,
 	"registers": `{"consistency":"linearizable"}`,

@@ -59,8 +59,13 @@ var rows = []row{
 	{"index-names", "list", "docs", "GET /v1/kv/docs?by=t&is=1&limit=1000", "", 0},
 	{"index-values", "list", "docs", "GET /v1/kv/docs?by=t&is=1&limit=1000&values=true", "", returnsValues},
 	{"index-count", "list", "docs", "GET /v1/kv/docs?by=t&is=1&count=true", "", 0},
+	{"salvage", "list", "grouped", "GET /v1/kv/grouped?prefix=g/&limit=1000&values=true&salvage=true", "", returnsValues | needsAdmin},
 	{"export", "exportBucket", "docs", "GET /v1/export/docs", "", returnsValues},
 	{"digests", "getDigests", "docs", "GET /v1/digests/docs", "", needsAdmin},
+
+	// With one replica, most values come from other nodes, as in a large cluster.
+	{"remote-get", "get", "remote", "GET /v1/kv/remote/$key", "", returnsValues},
+	{"remote-index", "list", "remote", "GET /v1/kv/remote?by=t&is=1&limit=1000&values=true", "", returnsValues},
 
 	{"watch", "watch", "watched", "GET /v1/watch/watched?since=$token&prefix=g/", "", returnsValues},
 	{"watch-live", "watch", "watched", "GET /v1/watch/watched?since=$token&prefix=$new", "", returnsValues},
@@ -81,6 +86,8 @@ var rows = []row{
 
 	// The writes come last, so that the reads see the same data whichever rows are selected.
 	{"patch", "patch", "merged", "PATCH /v1/kv/merged/$key", `{"n":$client}`, 0},
+	{"batch-patch", "batch", "merged", "POST /v1/kv/merged", `[<{"patch":"g/$i","value":{"n":$client}}>]`, 0},
+	{"batch-delete", "batch", "docs", "POST /v1/kv/docs", `[<{"delete":"g/$i"}>]`, deletes},
 	{"delete", "delete", "docs", "DELETE /v1/kv/docs/$key", "", deletes},
 	{"delete-prefix", "bulkDelete", "docs", "DELETE /v1/kv/docs?prefix=g/", "", deletes},
 	{"put", "put", "docs", "PUT /v1/kv/docs/$client", "$value", 0},
@@ -89,6 +96,7 @@ var rows = []row{
 	{"import", "importBucket", "docs", "POST /v1/import/docs?key_field=id", `<{"id":"$client/$i","text":$text}>`, 0},
 	{"linearizable-put", "put", "registers", "PUT /v1/kv/registers/$client", "$value", 0},
 	{"linearizable-patch", "patch", "registers", "PATCH /v1/kv/registers/$key", `{"n":$client}`, 0},
+	{"txn-read-write", "transact", "registers", "POST /v1/txn", `[{"bucket":"registers","put":"small/$client","value":1},{"bucket":"registers","get":"$key"}]`, returnsValues},
 	{"txn-write", "transact", "registers", "POST /v1/txn", `[<{"bucket":"registers","put":"$client/$i","value":$value}>]`, 0},
 
 	{"UpdateItem", "UpdateItem", "items", "", `{"TableName":"items","Key":` + storedKey + `,"UpdateExpression":"ADD n :n","ExpressionAttributeValues":{":n":{"N":"1"}},"ReturnValues":"ALL_NEW"}`, returnsValues},
