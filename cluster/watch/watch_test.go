@@ -466,3 +466,38 @@ func TestLogSizeMatchesItsMemory(t *testing.T) {
 	allocated := liveHeap() - before
 	assert.InEpsilon(t, allocated, log.byteSize(), 0.1, "%.0f bytes are allocated, and %d reported", allocated, log.byteSize())
 }
+
+func TestStalledWatchersShareTheirBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		pendingKeys := func() int {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			return h.pendingKeys
+		}
+		stalled := make([]*Watcher, 500)
+		for i := range stalled {
+			stalled[i] = watchPrefix(t, h, "room", "")
+			stalled[i].TakeChanges()
+		}
+
+		var want []string
+		for i := range 1000 {
+			want = append(want, fmt.Sprintf("room%04d", i))
+			n.change(want[i], a)
+			n.change(fmt.Sprint("other", i), a)
+		}
+		time.Sleep(time.Second)
+		assert.InDelta(t, maxKeysOfHub, pendingKeys(), float64(len(stalled)))
+		expectChanges(t, "the backlog", stalled[0], false, want...)
+		n.change("room", a)
+		expectChanges(t, "the next change", stalled[0], false, "room")
+
+		for _, watcher := range stalled {
+			watcher.Close()
+		}
+		assert.Zero(t, pendingKeys())
+	})
+}

@@ -177,8 +177,8 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	keys := s.pending
 	s.pending = nil // collects those that fail
 	defer s.call.Memory.Release()
-	if !s.call.Memory.TryGrow(pendingKeyBytes * int64(len(keys))) {
-		return false // the client resumes with its token
+	if !s.call.Memory.Grow(ctx, budget.WaitDeadline(ctx), pendingKeyBytes*int64(len(keys))) {
+		return false // too many streams are far behind
 	}
 
 	var window budget.Window
