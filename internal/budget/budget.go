@@ -24,6 +24,7 @@ type Budget struct {
 	closed bool
 
 	waiting []*growth // in the order in which they are served
+	blocked int       // callers in Acquire, which go before those
 
 	headroom     int64 // see NewWithHeadroom
 	headroomBase int64 // where the headroom begins while the limit is overdrawn
@@ -192,10 +193,13 @@ func (b *Budget) Acquire(n, before int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.held += before
+	b.blocked++
 	for !b.closed && !b.canGrant(n, before) && (before == 0 || b.held < b.used) {
 		b.freed.Wait()
 	}
 	b.held -= before
+	b.blocked--
+	defer b.grantGrowth()
 	if b.closed {
 		return false
 	}

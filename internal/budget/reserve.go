@@ -36,7 +36,7 @@ func (s *Share) Grow(ctx context.Context, until time.Time, bytes int64) bool {
 	b := s.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.tryGrow(s, bytes-s.Taken, 0) {
+	if b.blocked == 0 && b.tryGrow(s, bytes-s.Taken, 0) {
 		return true
 	}
 	if b.mayWait(s) && b.awaitGrowth(ctx, until, s, bytes-s.Taken) {
@@ -84,10 +84,18 @@ func (b *Budget) awaitGrowth(ctx context.Context, until time.Time, s *Share, n i
 	return i < 0
 }
 
-// wakeWaiters offers released bytes to the waiting requests. It skips those that do not fit, so a user who
-// has used up their share delays nobody else. The caller holds mu.
+// wakeWaiters offers released bytes to the callers of Acquire and Grow. The caller holds mu.
 func (b *Budget) wakeWaiters() {
 	b.freed.Broadcast()
+	b.grantGrowth()
+}
+
+// grantGrowth serves the waiting callers of Grow. It skips those that do not fit, so a user who has used up
+// their share delays nobody else. The caller holds mu.
+func (b *Budget) grantGrowth() {
+	if b.blocked > 0 {
+		return // or the bytes would be gone whenever Acquire wakes up
+	}
 	b.waiting = slices.DeleteFunc(b.waiting, func(g *growth) bool {
 		fits := b.tryGrow(g.share, g.bytes, 0)
 		if fits {
