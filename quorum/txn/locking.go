@@ -31,6 +31,10 @@ const (
 	// maxAttemptWait is how long one attempt waits for its locks. After that, the sweeper might delete its
 	// slot, and it would get the locks in vain.
 	maxAttemptWait = sweepInterval - maxSlotIdleTime - time.Second
+
+	// maxUnreservedValue is the size in bytes up to which a lock returns its value before memory is reserved
+	// for it. maxKeysInFlight bounds the total.
+	maxUnreservedValue = 64 << 10
 )
 
 // runWithLocks waits behind this node's other transactions on the same keys, and then makes attempts.
@@ -136,8 +140,8 @@ func (t *transaction) lockAll(ctx context.Context, lock register.Lock, lease *qu
 		r.lockToken(ctx, r.waitUntil)
 	}
 
-	// A lock rewrites its value. So one that exceeds its share of the limit is only measured at first.
-	r.lockRemaining(ctx, api.MaxTxnReadBytes/len(t.keys))
+	// A lock rewrites and returns its value. So a large one is only measured at first, and its memory reserved.
+	r.lockRemaining(ctx, min(maxUnreservedValue, api.MaxTxnReadBytes/len(t.keys)))
 	r.lockRemaining(ctx, api.MaxTxnReadBytes)
 	t.isDuplicate = t.hasToken() && (r.objects[t.token].Empty() || isRecorded(r.objects[t.token]))
 	return r.objects, r.locked, r.failure
