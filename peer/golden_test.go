@@ -26,6 +26,7 @@ func TestGoldenSamples(t *testing.T) {
 	}
 	read := message.ReadResult{Object: []byte("object"), Digest: 1, StableTimestamp: 2, Time: 3, Freshness: message.Restarted}
 	dirtyDigest := message.ReadResult{Digest: 1, Dirty: true}
+	sizeOnly := message.ReadResult{Size: 1 << 20}
 	failure := wireError{outcome: 4, notApplied: true, newerRing: 3, text: "why"}
 
 	golden.Check(t,
@@ -35,6 +36,8 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Exact("moved key", movedKey, appendKey(nil, movedKey), readKey),
 		golden.Exact("read response", read, encodeReadReply(read), parseReadReply),
 		golden.Exact("dirty digest", dirtyDigest, encodeReadReply(dirtyDigest), parseReadReply),
+		golden.Exact("size instead of the object", sizeOnly, encodeReadReply(sizeOnly), parseReadReply),
+		golden.Constant("flag if-small", flagIfSmall),
 		golden.Exact("error", failure, appendWireError(nil, failure), parseWireError),
 		golden.Constant("outcomes", outcomes[:6]),
 		golden.Constant("flag reply", flagReply),

@@ -215,10 +215,10 @@ func (c *Coordinator) runReadRound(ctx context.Context, attempts []*batchedRead,
 	var batches []*readBatch
 	now := time.Now()
 	for _, a := range attempts {
+		isObjectPostponed := a.postponed&a.askedForObject != 0
 		for i := range a.postponed.All() {
 			batches = addToReadBatch(batches, a, i, a.askedForObject.Has(i))
 		}
-		isObjectPostponed := a.postponed&a.askedForObject != 0
 		toFetch := a.tally.ReplicasToFetch()
 		if isObjectPostponed {
 			toFetch = 0 // it probably has the same digest
@@ -431,8 +431,7 @@ func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch,
 	var maxWait time.Duration
 	for _, batch := range batches {
 		diskTime := time.Duration(len(batch.reads)/replica.MaxDiskReads) * time.Millisecond // 1 ms per read
-		bytes := batch.expectedBytes + min(batch.digestBytes, replica.MaxDigestBytes)
-		maxWait = max(maxWait, health.ReadFailureTimeout(c.health.Of(batch.to).HedgeDelay())+diskTime+transferTime(bytes))
+		maxWait = max(maxWait, health.ReadFailureTimeout(c.health.Of(batch.to).HedgeDelay())+diskTime)
 	}
 	// The messages have a later deadline than maxWait. Otherwise a node that is merely slow would
 	// time out, and its circuit breaker would open.
@@ -463,6 +462,7 @@ func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch,
 		retainUntilReplies(c, memory, abandoned, replies, len(open))
 	}()
 	isOverdue := false
+	giveUpAt := halfway(start, callCtx.at)
 	for len(open) > 0 {
 		if isOverdue && canDoWithout(open) {
 			return
@@ -475,15 +475,27 @@ func (c *Coordinator) sendReadBatches(ctx context.Context, batches []*readBatch,
 			if isOverdue {
 				return
 			}
+			if extra := min(time.Until(start.Add(maxWait+longestTransfer(open))), time.Until(giveUpAt)); extra > 0 {
+				timer.Reset(min(extra, maxWait)) // the large response may arrive before a small one
+				continue
+			}
 			isOverdue = true
 			for batch := range open {
 				c.health.Of(batch.to).RecordSlow(time.Now(), "read", maxWait)
 			}
-			timer.Reset(time.Until(halfway(start, callCtx.at)))
+			timer.Reset(time.Until(giveUpAt))
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// longestTransfer returns the extra time to which the sizes that their nodes have reported entitle messages.
+func longestTransfer(batches map[*readBatch]bool) (longest time.Duration) {
+	for batch := range batches {
+		longest = max(longest, transferTime(batch.expectedBytes+min(batch.digestBytes, replica.MaxDigestBytes)))
+	}
+	return longest
 }
 
 // canDoWithout reports whether giving up on overdue messages is likely to save time: their reads have other
@@ -492,10 +504,11 @@ func canDoWithout(overdue map[*readBatch]bool) bool {
 	stranded := 0
 	for batch := range overdue {
 		for _, a := range batch.reads {
-			if a.included&a.tally.InFlight() != 0 {
+			silent := a.tally.InFlight() &^ a.postponed
+			if a.included&silent != 0 {
 				return false
 			}
-			others := a.ranking.usableSet &^ (a.tally.Failed | a.tally.InFlight())
+			others := a.ranking.usableSet &^ (a.tally.Failed | silent)
 			if !a.target.sloppy && a.target.need.Shortfall(others) != 0 {
 				stranded++
 			}

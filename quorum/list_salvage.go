@@ -56,8 +56,9 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 	plan := s.assignToLiveOwners(layout, settings.N)
 	req := s.newScanRequest()
 	req.Page = &replica.PageQuery{Span: s.span, WithDigests: true, WithObjects: true, Salvage: true}
-	// The first object of a response may have any size, and cannot be left to a later read.
-	reserved := s.page.Size + max(len(plan.partitions)*replica.MaxScanBytes, settings.N*int(s.c.config.MaxValue))
+	// The first object of a response may have any size, and cannot be left to a later read. A third of
+	// the budget limits how many such scans run at once.
+	reserved := max(s.page.Size+len(plan.partitions)*replica.MaxScanBytes, 2*maxListBytes)
 	if !s.options.Memory.Grow(ctx, s.memoryDeadline, int64(reserved)) {
 		return scanResult{}, request.MemoryError()
 	}

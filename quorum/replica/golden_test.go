@@ -39,6 +39,7 @@ func TestGoldenSamples(t *testing.T) {
 			{Key: key, WithObject: true},
 			{Key: key.InPartition(5, 256)},
 		}}),
+		golden.Wire("read batch request with a limit", ReadBatchRequest{Bucket: "bucket", MaxBytes: 7, Keys: []BatchKey{{Key: key}, {Key: key}}}),
 		golden.Wire("read batch response", ReadBatchResponse{Results: []BatchReadResult{
 			{ReadResult: read, HasObject: true},
 			{ReadResult: message.ReadResult{Digest: 4}},

@@ -1,9 +1,9 @@
 package replica
 
 import (
-	"cmp"
 	"context"
 	"sync"
+	"time"
 
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/health"
@@ -20,6 +20,12 @@ const (
 
 	// responseCopies is how often an object is in memory: as read, and in the encoded response.
 	responseCopies = 2
+
+	// maxMisses is how many objects must have been too large before they stand for the remaining ones.
+	maxMisses = 4
+
+	// maxMemoryWait is below the time after which the coordinator would ask another replica as well.
+	maxMemoryWait = 200 * time.Millisecond
 )
 
 var (
@@ -36,18 +42,18 @@ type readLimit struct {
 	mu      sync.Mutex
 	objects allowance // for those that are returned
 	digests allowance // for those of which only the digest is
-	err     error     // set if the memory was refused, which fails the whole request
+	err     error     // set if the memory was refused, which fails a whole batch
 }
 
 // allowance counts the bytes of one kind of read.
 type allowance struct {
-	limit      int
-	used       int
-	count      int // of the objects in used
-	isReserved bool
+	limit    int
+	used     int
+	reserved int // in the budget
 
-	// typicalSize is 0 until an object does not fit. It then stands for those that are no longer looked at.
-	typicalSize int
+	seen   int // bytes of all objects that were looked at
+	count  int // of those objects
+	misses int // how many of them did not fit
 }
 
 func newReadLimit(objectBytes int) *readLimit {
@@ -65,7 +71,12 @@ func (l *readLimit) allowanceFor(withObject bool) *allowance {
 func (l *readLimit) sizeIfReached(withObject bool) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.allowanceFor(withObject).typicalSize
+	a := l.allowanceFor(withObject)
+	if a.misses < maxMisses {
+		return 0
+	}
+	// Only a measured size may reach LargeObject, because the coordinator relies on those.
+	return min(1+a.seen/a.count, LargeObject-1)
 }
 
 // admit reports whether an object of size bytes fits. admitted is the estimate with which it was admitted
@@ -80,27 +91,30 @@ func (l *readLimit) admit(ctx context.Context, withObject bool, size, admitted i
 	if admitted == 0 {
 		a.count++
 	}
+	a.seen += size - admitted
 	total := a.used + size - admitted
-	if total > a.limit || !l.reserve(ctx, a, total) {
-		// Only a measured size may reach LargeObject, because the coordinator relies on those.
-		a.typicalSize = cmp.Or(a.typicalSize, min(1+total/a.count, LargeObject-1))
+
+	// A response is reserved whole, so that requests do not wait for each other with a part each.
+	memory := responseCopies * a.limit
+	if !withObject {
+		memory = min(MaxDiskReads*size, a.limit) // these objects are dropped at once
+	}
+	needsMemory := min(total, memory) > unreservedBytes
+	if total > a.limit || needsMemory && !l.reserve(ctx, a, memory) {
+		a.misses++
 		return false
 	}
 	a.used = total
 	return true
 }
 
-// reserve reserves all of an allowance at once, so that requests do not wait for each other with a part each.
-// The caller holds mu, so the other reads of the request wait too.
-func (l *readLimit) reserve(ctx context.Context, a *allowance, total int) bool {
-	memory := budget.ShareOf(ctx)
-	if memory == nil || a.isReserved || total <= unreservedBytes {
-		return true
-	}
-	if l.err != nil || !memory.Grow(ctx, budget.WaitDeadline(ctx), memory.Taken+responseCopies*int64(a.limit)) {
+// reserve extends the reservation of an allowance to a total of bytes. The caller holds mu, so the other reads
+// of the request wait too.
+func (l *readLimit) reserve(ctx context.Context, a *allowance, bytes int) bool {
+	a.reserved = max(a.reserved, bytes)
+	total := int64(l.objects.reserved + l.digests.reserved)
+	if l.err == nil && !budget.ShareOf(ctx).Grow(ctx, time.Now().Add(maxMemoryWait), total) {
 		l.err = errNoMemory
-		return false
 	}
-	a.isReserved = true
-	return true
+	return l.err == nil
 }

@@ -3,6 +3,8 @@ package replica
 import (
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/health"
@@ -60,11 +62,14 @@ type Config struct {
 type Replica struct {
 	config Config
 	store  *Store
+
+	// unindexedReads has the size maxUnindexedReads.
+	unindexedReads *semaphore.Weighted
 }
 
 // New returns a replica. It starts no goroutines.
 func New(config Config) *Replica {
-	return &Replica{config: config, store: config.Store}
+	return &Replica{config: config, store: config.Store, unindexedReads: semaphore.NewWeighted(maxUnindexedReads)}
 }
 
 // checkInService refuses a write that the cluster would never get. Otherwise this node would complete the

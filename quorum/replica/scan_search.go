@@ -11,6 +11,9 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
+// maxUnindexedReads bounds the objects that all searches examine at once. They are large, and are decoded.
+const maxUnindexedReads = 4
+
 // scanFieldIndex scans the requested ranges of a field index, and examines the keys in
 // fields.UnindexedRange, which have too many entries to store.
 func (s *scanner) scanFieldIndex(ctx context.Context) error {
@@ -31,10 +34,12 @@ func (s *scanner) scanFieldIndex(ctx context.Context) error {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(unindexed)) {
-		if err := ctx.Err(); err != nil {
+		if err := s.replica.unindexedReads.Acquire(ctx, 1); err != nil {
 			return err
 		}
-		if err := s.addUnindexedKey(name); err != nil {
+		err := s.addUnindexedKey(name)
+		s.replica.unindexedReads.Release(1)
+		if err != nil {
 			return fmt.Errorf("search the members of a key: %w", err)
 		}
 	}

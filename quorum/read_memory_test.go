@@ -1,0 +1,276 @@
+package quorum
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/quorum/replica"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// readMemoryTest has one key group, whose values are on disk. Only its digests are cached.
+type readMemoryTest struct {
+	*cluster
+	keys   []ring.Key
+	owners []*memNode // followed by a node that is no owner
+	memory *budget.Budget
+}
+
+const readMemoryLimit = 12 << 20
+
+// slowObjects is a store with cached digests, which takes some time to read an object.
+type slowObjects struct {
+	*memStore
+	delay time.Duration
+}
+
+func (s slowObjects) TryGet(key ring.Key, digestOnly bool) ([]byte, uint64, bool) {
+	if !digestOnly {
+		return nil, 0, false
+	}
+	return s.memStore.TryGet(key, true)
+}
+
+func (s slowObjects) ReadSize(key ring.Key, _ int) int { return s.memStore.ReadSize(key, 0) }
+
+func (s slowObjects) Get(key ring.Key) ([]byte, uint64, error) {
+	time.Sleep(s.delay)
+	return s.memStore.Get(key)
+}
+
+func newReadMemoryTest(t *testing.T, keys, size int, delay time.Duration) *readMemoryTest {
+	settings := indexed
+	settings.Group = "/"
+	r := &readMemoryTest{cluster: orders(t, 4, settings), memory: budget.New("request_memory", readMemoryLimit)}
+	t.Cleanup(r.close)
+	object := paddedOrder(vclock.Object{}, strings.Repeat("x", size))
+	for i := range keys {
+		name := fmt.Sprint("g/", i)
+		r.keys = append(r.keys, ring.NewKey("orders", name))
+		placed := settings.PlaceKey(r.layout, "orders", name)
+		r.owners = r.cluster.owners(placed)
+		for _, owner := range r.owners[:3] {
+			mustMerge(t, owner, placed, object)
+		}
+	}
+	for _, node := range r.owners {
+		node.coordinator.store.Local = slowObjects{node.store, delay}
+	}
+	return r
+}
+
+func (r *readMemoryTest) objectsRead() (count int) {
+	for _, node := range r.owners {
+		count += int(node.store.gets.Load())
+	}
+	return count
+}
+
+// batch returns how many keys it has read, and the last error.
+func (r *readMemoryTest) batch(ctx context.Context, node *memNode, options ReadOptions) (count int, err error) {
+	reads := make([]Read, len(r.keys))
+	for i, key := range r.keys {
+		reads[i] = Read{Key: key, Options: options}
+	}
+	err = node.coordinator.Batch(ctx, reads, nil, options.Memory)
+	for _, read := range reads {
+		count += read.Result.Object.CountValues()
+		if read.Err != nil {
+			err = read.Err
+		}
+	}
+	return count, err
+}
+
+// readAllKeys reads the keys with one kind of request.
+func (r *readMemoryTest) readAllKeys(ctx context.Context, kind string, node *memNode) (count int, err error) {
+	share := r.memory.NewShare()
+	defer share.Release()
+	options := ListOptions{Limit: 100, Values: true, Memory: &share}
+	switch kind {
+	case "batch":
+		return r.batch(ctx, node, ReadOptions{Memory: &share})
+	case "gets":
+		for _, key := range r.keys {
+			result, err := node.coordinator.Get(ctx, key, ReadOptions{Memory: &share})
+			if err != nil {
+				return count, err
+			}
+			count += result.Object.CountValues()
+		}
+		return count, nil
+	case "range":
+		options.Prefix = "g/"
+	case "index query":
+		options.By = "t"
+		options.Values = false
+	}
+	page, err := node.coordinator.List(ctx, "orders", options)
+	return len(page.Keys), err
+}
+
+// forEachRead runs a test for each kind of read, with objects on both sides of replica.LargeObject, through an
+// owner and through another node.
+func forEachRead(t *testing.T, test func(t *testing.T, r *readMemoryTest, read func(context.Context) (int, error))) {
+	for _, kind := range []string{"gets", "batch", "listing", "range", "index query"} {
+		for _, size := range []int{300 << 10, replica.LargeObject} {
+			for _, via := range []int{0, 3} {
+				t.Run(fmt.Sprintf("%s of %d bytes through node %d", kind, size, via), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						r := newReadMemoryTest(t, 3<<20/size, size, 100*time.Microsecond)
+						test(t, r, func(ctx context.Context) (int, error) { return r.readAllKeys(ctx, kind, r.owners[via]) })
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestNothingIsReadWithoutMemory(t *testing.T) {
+	forEachRead(t, func(t *testing.T, r *readMemoryTest, read func(context.Context) (int, error)) {
+		r.memory.TryAcquire(readMemoryLimit, 0)
+		_, err := read(t.Context())
+		var refusal *request.Error
+		require.ErrorAs(t, err, &refusal)
+		assert.Equal(t, api.CodeOverloaded, refusal.Code)
+		assert.Zero(t, r.objectsRead())
+	})
+}
+
+func TestReadsTakeTurnsForMemory(t *testing.T) {
+	const clients = 8
+	forEachRead(t, func(t *testing.T, r *readMemoryTest, read func(context.Context) (int, error)) {
+		r.memory.TryAcquire(readMemoryLimit, 0)
+		var running sync.WaitGroup
+		for range clients {
+			running.Go(func() {
+				count, err := read(t.Context())
+				assert.NoError(t, err)
+				assert.Equal(t, len(r.keys), count, "keys returned")
+			})
+		}
+		time.Sleep(time.Second)
+		r.memory.Release(readMemoryLimit)
+		running.Wait()
+		assert.Equal(t, clients*len(r.keys), r.objectsRead(), "objects read")
+		assert.Zero(t, r.memory.Used())
+	})
+}
+
+func TestAbandonedReadsStayCharged(t *testing.T) {
+	forEachRead(t, func(t *testing.T, r *readMemoryTest, read func(context.Context) (int, error)) {
+		r.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{delay: time.Microsecond} }) // or calls would block
+		for _, node := range r.owners {
+			node.store.stuck = time.Now().Add(time.Second)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(50*time.Millisecond, cancel)
+		_, err := read(ctx)
+		require.Error(t, err)
+		inProgress := r.objectsRead()
+		assert.GreaterOrEqual(t, r.memory.Used(), int64(inProgress*(3<<20)/(len(r.keys)+1)), "bytes charged for %d objects", inProgress)
+		time.Sleep(2 * time.Second)
+		assert.Zero(t, r.memory.Used())
+	})
+}
+
+func TestCanceledBatchSendsNothingMore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReadMemoryTest(t, 100, 10, 10*time.Millisecond)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, cancel)
+		_, err := r.readAllKeys(ctx, "batch", r.owners[0])
+		require.Error(t, err)
+		assert.Zero(t, r.sent("digest")+r.sent("read"), "requests for single keys")
+	})
+}
+
+func TestLargeBatchIsReadOnce(t *testing.T) {
+	for _, via := range []int{0, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newReadMemoryTest(t, 64, 150_000, 100*time.Millisecond) // 800 ms in total
+			r.memory = budget.New("request_memory", 96<<20)
+			count, err := r.readAllKeys(t.Context(), "batch", r.owners[via])
+			require.NoError(t, err)
+			assert.Equal(t, len(r.keys), count, "keys returned")
+			time.Sleep(time.Minute)
+			assert.Equal(t, len(r.keys), r.objectsRead(), "objects read")
+		})
+	}
+}
+
+func TestLargeBatchReplacesAHungReplicaEarly(t *testing.T) {
+	for hung := range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			r := newReadMemoryTest(t, 64, 150_000, 0)
+			r.setFates(func(_, to ring.NodeID, _ string) fate { return fate{dropRequest: to == r.owners[hung].id} })
+			start := time.Now()
+			count, err := r.readAllKeys(t.Context(), "batch", r.owners[3])
+			require.NoError(t, err)
+			assert.Equal(t, len(r.keys), count, "keys returned")
+			assert.Less(t, time.Since(start), 350*time.Millisecond)
+		})
+	}
+}
+
+func TestStreamedBatchHoldsLittle(t *testing.T) {
+	for size, want := range map[int]int{100_000: 5, replica.LargeObject: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newReadMemoryTest(t, 10, size, 0)
+			share := r.memory.NewShare()
+			count, _ := r.batch(t.Context(), r.owners[0], ReadOptions{Memory: &share, Streamed: true})
+			assert.Equal(t, want, count, "keys returned")
+			assert.InEpsilon(t, want*size, r.memory.Used(), 0.01, "bytes held")
+			assert.LessOrEqual(t, r.objectsRead(), want+2, "objects read")
+		})
+	}
+}
+
+func TestReplicaReservesItsResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReadMemoryTest(t, 1, 300<<10, 0)
+		owner := r.owners[0].coordinator
+		target, e := owner.readTarget(r.keys[0], ReadOptions{})
+		require.Nil(t, e)
+		payload := message.Encode(&replica.ReadBatchRequest{Bucket: "orders", MaxBytes: 1 << 20, Keys: []replica.BatchKey{{Key: target.key, WithObject: true}}}, 0)
+		share := r.memory.NewShare()
+		ctx := budget.WithShare(t.Context(), &share)
+
+		r.memory.TryAcquire(readMemoryLimit, 0)
+		_, err := owner.Replica().HandleReadBatch(ctx, "", target.layout.Version(), payload)
+		require.ErrorContains(t, err, "peer_large_memory")
+		assert.Zero(t, r.objectsRead())
+
+		r.memory.Release(readMemoryLimit)
+		response, err := owner.Replica().HandleReadBatch(ctx, "", target.layout.Version(), payload)
+		require.NoError(t, err)
+		assert.Greater(t, share.Taken, int64(len(response)))
+	})
+}
+
+func TestOneLargeValueDoesNotInflateABatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReadMemoryTest(t, 300, 20, 0)
+		large := request.Value{Bytes: make([]byte, 100<<10)}
+		_, err := r.owners[0].coordinator.Put(t.Context(), r.keys[0], large, WriteOptions{W: request.All})
+		require.NoError(t, err)
+		r.memory = budget.New("request_memory", 96<<20)
+		r.memory.TryAcquire(90<<20, 0)
+		count, err := r.readAllKeys(t.Context(), "batch", r.owners[0])
+		require.NoError(t, err)
+		assert.Equal(t, len(r.keys), count, "keys returned")
+	})
+}
