@@ -3,19 +3,28 @@ package kv
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"net/http"
+	"sync"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/jsontext"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// An operation in progress takes up to 10 KiB, however small its value. So long batches take turns.
+const (
+	maxBatchOperations = 12_000 // of all batches of a node
+	shortBatch         = 128    // up to this many operations are not counted
 )
 
 // BatchQuery holds the parameters of a batch, which apply to all of its operations.
@@ -64,7 +73,19 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	if err := c.ReadBody(batchSizeLimit(c, query.large)); err != nil {
 		return err
 	}
-	operations, err := h.parseBatch(c, &query)
+	elements, err := splitBatch(c.Body)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := c.Context()
+	defer cancel()
+	endTurn, err := h.awaitBatchTurn(ctx, len(elements))
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+
+	operations, err := h.parseBatch(c, &query, elements)
 	if err != nil {
 		return err
 	}
@@ -72,8 +93,6 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 		return problem.Invalid(`large=true is only for a batch with one "restore": omit it`)
 	}
 
-	ctx, cancel := c.Context()
-	defer cancel()
 	if err := h.config.Coordinator.Batch(ctx, operations.reads, operations.writes, &c.Memory); err != nil {
 		return err
 	}
@@ -83,33 +102,53 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 		write.Err = cmp.Or(write.Err, readOnlyErr)
 	}
 
+	endTurn() // the client may be slow
 	sendBatchResults(c, operations, query.fullReceipt)
 	return nil
 }
 
-// parseBatch parses the request body. The operations hold copies of their values, so they do not
-// refer to c.Body.
-func (h *Handlers) parseBatch(c *call.Call, query *BatchQuery) (*batch, error) {
+// awaitBatchTurn waits until a batch may begin. After a success, the caller must call endTurn at least once.
+func (h *Handlers) awaitBatchTurn(ctx context.Context, operations int) (endTurn func(), _ error) {
+	if operations <= shortBatch {
+		return func() {}, nil
+	}
+	ctx, cancel := context.WithDeadline(ctx, budget.WaitDeadline(ctx))
+	defer cancel()
+	if err := h.batchOperations.Acquire(ctx, request.UserOf(ctx), int64(operations)); err != nil {
+		return nil, request.LimitError(err)
+	}
+	return sync.OnceFunc(func() { h.batchOperations.Release(int64(operations)) }), nil
+}
+
+// splitBatch returns the JSON object of each operation in a request body.
+func splitBatch(body []byte) (elements [][]byte, _ error) {
 	const usage = `send an array such as [{"get":"a"},{"put":"b","value":1},{"delete":"c"}]`
 
-	if err := checkOperationList(c.Body, usage); err != nil {
+	if err := checkOperationList(body, usage); err != nil {
 		return nil, err
 	}
+	for element := range api.ArrayElements(body) {
+		if len(elements) == api.MaxBatch {
+			return nil, problem.Invalid("a batch may have at most %d operations", api.MaxBatch)
+		}
+		if element[0] != '{' {
+			return nil, problem.Invalid("%s is not an operation; %s", problem.QuoteInput(string(element)), usage)
+		}
+		elements = append(elements, element)
+	}
+	return elements, nil
+}
 
+// parseBatch parses the result of splitBatch. The operations hold copies of their values, so they do not
+// refer to c.Body.
+func (h *Handlers) parseBatch(c *call.Call, query *BatchQuery, elements [][]byte) (*batch, error) {
 	table, err := h.tableOf(c)
 	if err != nil {
 		return nil, err
 	}
 	operations := &batch{table: table}
 	firstUse := map[string]int{} // by key: the index of the first valid operation on it
-	for element := range api.ArrayElements(c.Body) {
-		index := len(operations.isRead)
-		if index == api.MaxBatch {
-			return nil, problem.Invalid("a batch may have at most %d operations", api.MaxBatch)
-		}
-		if element[0] != '{' {
-			return nil, problem.Invalid("%s is not an operation; %s", problem.QuoteInput(string(element)), usage)
-		}
+	for index, element := range elements {
 		valid := h.addOperation(c, query, operations, element)
 		if !valid {
 			continue

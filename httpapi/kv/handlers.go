@@ -94,11 +94,13 @@ type Config struct {
 
 // Handlers serves requests for keys and buckets. It is safe for concurrent use.
 type Handlers struct {
-	config      Config
-	tokens      atomic.Pointer[clusterTokens] // cache for tokenCodec
-	watchReads  *budget.Queue
-	feedReads   *budget.Queue // separate, because these reads wait for a slow replica
-	exportReads *semaphore.Weighted
+	config     Config
+	tokens     atomic.Pointer[clusterTokens] // cache for tokenCodec
+	watchReads *budget.Queue
+	feedReads  *budget.Queue // separate, because these reads wait for a slow replica
+
+	batchOperations *budget.Queue // see maxBatchOperations
+	exportReads     *semaphore.Weighted
 
 	watchers      *budget.Limit // watch streams and long polls
 	prefixDeletes *budget.Limit
@@ -112,21 +114,22 @@ type Handlers struct {
 // New returns the handlers.
 func New(config Config) *Handlers {
 	return &Handlers{
-		config:        config,
-		watchReads:    budget.NewQueue("watch_reads", maxWatchReads),
-		feedReads:     budget.NewQueue("feed_reads", maxWatchReads),
-		exportReads:   semaphore.NewWeighted(maxExportReads),
-		watchers:      budget.NewDividedLimit("watchers", config.MaxWatchers),
-		prefixDeletes: budget.NewDividedLimit("prefix_deletes", maxPrefixDeletes),
-		transfers:     budget.NewDividedLimit("exports_and_imports", maxTransfers),
-		exportMemory:  budget.NewPool("export_memory", exportMemory),
-		importMemory:  budget.NewPool("import_memory", importMemory),
+		config:          config,
+		batchOperations: budget.NewQueue("batch_operations", maxBatchOperations),
+		watchReads:      budget.NewQueue("watch_reads", maxWatchReads),
+		feedReads:       budget.NewQueue("feed_reads", maxWatchReads),
+		exportReads:     semaphore.NewWeighted(maxExportReads),
+		watchers:        budget.NewDividedLimit("watchers", config.MaxWatchers),
+		prefixDeletes:   budget.NewDividedLimit("prefix_deletes", maxPrefixDeletes),
+		transfers:       budget.NewDividedLimit("exports_and_imports", maxTransfers),
+		exportMemory:    budget.NewPool("export_memory", exportMemory),
+		importMemory:    budget.NewPool("import_memory", importMemory),
 	}
 }
 
 // Limits returns the limits on concurrent requests and their memory, for metrics.
 func (h *Handlers) Limits() []budget.Metered {
-	return []budget.Metered{h.watchers, h.prefixDeletes, h.transfers, h.watchReads, h.feedReads, h.exportMemory, h.importMemory}
+	return []budget.Metered{h.watchers, h.prefixDeletes, h.transfers, h.watchReads, h.feedReads, h.batchOperations, h.exportMemory, h.importMemory}
 }
 
 // WatcherCount returns the number of open watch streams and long polls.
