@@ -48,7 +48,11 @@ type limiter struct {
 	// of an update would wait behind a whole burst, and its read would be out of date.
 	started list.List
 	fresh   list.List
-	uploads list.List // strictly in order, so that smaller ones cannot starve a large one
+
+	startedUploads   list.List // each strictly in order, so that smaller ones cannot starve a large one
+	freshUploads     list.List
+	lastUploadServed time.Time // like lastServed, for the uploads that wait
+	hasUploadFailed  bool      // the last one that ended was not served
 
 	maxBytes  float64 // limit of bytes; a float, because MaxInFlight may be math.MaxInt
 	bytes     int     // of the uploads in flight
@@ -95,18 +99,22 @@ func (l *limiter) wait(ctx context.Context, call *call, bytes int) error {
 		ctx, cancel = context.WithTimeout(ctx, maxWait(ctx, call.deadline, call.lastRound))
 		defer cancel()
 	}
+	left := time.Until(call.deadline)
 	granted, leave := l.enqueue(call, bytes)
+	if len(granted) > 0 {
+		return nil // it has not waited, so it needs no reserve
+	}
 	for {
 		select {
 		case <-granted:
-			l.extend(call)
+			l.extend(call, bytes, left)
 			return nil
 		case <-ctx.Done():
 			leave()
 			return context.Cause(ctx)
 		case <-time.After(time.Until(call.deadline)):
 		}
-		l.extend(call)
+		l.extend(call, bytes, left)
 		if time.Until(call.deadline) <= 0 {
 			leave()
 			return context.DeadlineExceeded
@@ -114,18 +122,20 @@ func (l *limiter) wait(ctx context.Context, call *call, bytes int) error {
 	}
 }
 
-// enqueue returns a channel that is closed when the call has a slot, and a function that gives up the
+// enqueue returns a channel that gets a value when the call has a slot, and a function that gives up the
 // place in the queue, or that slot.
 func (l *limiter) enqueue(call *call, bytes int) (granted chan struct{}, leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queue := &l.fresh
-	if bytes > 0 {
-		queue = &l.uploads
+	if bytes > 0 && call.hasStarted {
+		queue = &l.startedUploads
+	} else if bytes > 0 {
+		queue = &l.freshUploads
 	} else if call.hasStarted {
 		queue = &l.started
 	}
-	granted = make(chan struct{})
+	granted = make(chan struct{}, 1)
 	place := queue.PushBack(&waiter{bytes: bytes, granted: granted})
 	l.grantLocked()
 
@@ -142,14 +152,19 @@ func (l *limiter) enqueue(call *call, bytes int) (granted chan struct{}, leave f
 	}
 }
 
-// extend keeps a queue that is moving from using up the default time limit of a call that has not started.
-func (l *limiter) extend(call *call) {
-	if !call.hasDefaultLimit || call.hasStarted {
+// extend keeps a queue that is moving from using up the default time limit of a new call or an upload.
+// It restores only what was left when the call joined the queue, so that endless retries still end.
+func (l *limiter) extend(call *call, bytes int, left time.Duration) {
+	if !call.hasDefaultLimit || call.hasStarted && bytes == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if extended := l.lastServed.Add(defaultTimeout); extended.After(call.deadline) {
+	served := l.lastServed
+	if bytes > 0 {
+		served = l.lastUploadServed
+	}
+	if extended := served.Add(left); extended.After(call.deadline) {
 		call.deadline = extended
 	}
 }
@@ -161,8 +176,15 @@ func (l *limiter) release(bytes int, err error) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if wasServed && l.fresh.Len()+l.uploads.Len() > 0 {
+	if wasServed && l.fresh.Len() > 0 {
 		l.lastServed = time.Now()
+	}
+	if bytes > 0 {
+		l.hasUploadFailed = !wasServed
+	}
+	movesUploads := bytes > 0 || !l.hasUploadFailed && l.nextUploadFitsLocked()
+	if wasServed && movesUploads {
+		l.lastUploadServed = time.Now()
 	}
 	l.passOnLocked(bytes)
 }
@@ -177,12 +199,9 @@ func (l *limiter) passOnLocked(bytes int) {
 // grantLocked gives the free slots to waiters. Uploads and other requests take turns, so that neither starve.
 func (l *limiter) grantLocked() {
 	for l.free > 0 {
-		queue := &l.started
-		if queue.Len() == 0 {
-			queue = &l.fresh
-		}
+		queue := firstNonEmpty(&l.started, &l.fresh)
 		if l.nextUploadFitsLocked() && (queue.Len() == 0 || !l.wasUpload) {
-			queue = &l.uploads
+			queue = firstNonEmpty(&l.startedUploads, &l.freshUploads)
 		}
 		if queue.Len() == 0 {
 			return
@@ -191,14 +210,21 @@ func (l *limiter) grantLocked() {
 		l.free--
 		l.bytes += next.bytes
 		l.wasUpload = next.bytes > 0
-		close(next.granted)
+		next.granted <- struct{}{}
 	}
 }
 
 // nextUploadFitsLocked reports whether an upload waits only for a slot. One that exceeds the limit runs alone.
 func (l *limiter) nextUploadFitsLocked() bool {
-	next := l.uploads.Front()
+	next := firstNonEmpty(&l.startedUploads, &l.freshUploads).Front()
 	return next != nil && (l.bytes == 0 || float64(l.bytes+next.Value.(*waiter).bytes) <= l.maxBytes)
+}
+
+func firstNonEmpty(started, fresh *list.List) *list.List {
+	if started.Len() > 0 {
+		return started
+	}
+	return fresh
 }
 
 // slot is an acquired slot of a limiter, which its request gives up while it waits after overload.

@@ -306,3 +306,54 @@ func TestRetriedUploadReturnsItsBytesOnce(t *testing.T) {
 		assert.Zero(t, c.limiters.requests.bytes)
 	})
 }
+
+func defaultCall(hasStarted bool) *call {
+	return &call{deadline: time.Now().Add(defaultTimeout), hasDefaultLimit: true, hasStarted: hasStarted}
+}
+
+// occupy queues a request that is served after d.
+func occupy(t *testing.T, l *limiter, c *call, bytes int, d time.Duration) {
+	go func() {
+		if l.acquire(t.Context(), c, bytes) == nil && sleep(t.Context(), d) {
+			l.release(bytes, nil)
+		}
+	}()
+	synctest.Wait()
+}
+
+func TestStartedUploadGoesFirstAndKeepsItsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &newLimiters(64).requests
+		update := defaultCall(true)
+		time.Sleep(5 * time.Second)
+		for _, hasStarted := range []bool{false, false, true} {
+			occupy(t, l, defaultCall(hasStarted), 8<<20, 8*time.Second)
+		}
+		began := time.Now()
+		require.NoError(t, l.acquire(t.Context(), update, 8<<20))
+		assert.Equal(t, 16*time.Second, time.Since(began))
+		assert.Equal(t, 10*time.Second, time.Until(update.deadline), "with more, conflicts would never end")
+	})
+}
+
+func TestSmallCallsExtendOnlyUploadsThatWaitForASlot(t *testing.T) {
+	for mebibytes, limit := range map[int]time.Duration{1: 25 * time.Second, 8: defaultTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			l := &newLimiters(2).requests
+			occupy(t, l, defaultCall(false), 8<<20, time.Hour)
+			occupy(t, l, defaultCall(false), 0, 10*time.Second)
+			began := time.Now()
+			waiting := defaultCall(false)
+			err := l.acquire(t.Context(), waiting, mebibytes<<20)
+			assert.Equal(t, mebibytes == 1, err == nil)
+			assert.Equal(t, limit, waiting.deadline.Sub(began))
+		})
+	}
+}
+
+func TestUploadThatNeedNotWaitNeedsNoReserve(t *testing.T) {
+	for range 100 { // a select would choose at random
+		late := &call{deadline: time.Now().Add(time.Hour), lastRound: 2 * time.Hour}
+		require.NoError(t, newLimiters(1).requests.acquire(t.Context(), late, 1<<20))
+	}
+}

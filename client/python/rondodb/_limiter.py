@@ -26,10 +26,10 @@ class Call:
     started: float = 0  # when its last round began, after any wait
     last_round: float = 0  # how long the nodes took to refuse it as overloaded
 
-    def note_progress(self, at: float) -> None:
+    def note_progress(self, at: float, left: float = DEFAULT_TIMEOUT) -> None:
         """Restart the default time limit, which is there to end calls that get nowhere."""
         if self.has_default_limit:
-            self.deadline = max(self.deadline, at + DEFAULT_TIMEOUT)
+            self.deadline = max(self.deadline, at + left)
 
     def reserve(self) -> float:
         """Return how much of the time that is left is kept for the request, not spent in a queue.
@@ -54,7 +54,10 @@ class Limiter:
         self._started: OrderedDict[Event, int] = OrderedDict()
         self._fresh: OrderedDict[Event, int] = OrderedDict()
         # With their sizes. Strictly in order, so that smaller ones cannot starve a large one.
-        self._uploads: OrderedDict[Event, int] = OrderedDict()
+        self._started_uploads: OrderedDict[Event, int] = OrderedDict()
+        self._fresh_uploads: OrderedDict[Event, int] = OrderedDict()
+        self._last_upload_served = -math.inf  # like _last_served, for the uploads that wait
+        self._has_upload_failed = False  # the last one that ended was not served
         self._max_bytes = max(slots * _BYTES_PER_SLOT, 10 << 20)
         self._bytes = 0  # of the uploads in flight
         self._was_upload = False  # the last waiter that got a slot
@@ -81,24 +84,33 @@ class Limiter:
 
     def release(self, size: int = 0, *, was_served: bool) -> None:
         with self._mutex:
+            if size:
+                self._has_upload_failed = not was_served
             if was_served:
                 self._last_served = time.monotonic()
+                if size or (not self._has_upload_failed and self._next_upload_fits()):
+                    self._last_upload_served = self._last_served
             self._pass_on(size)
 
     async def _wait(self, call: Call, size: int) -> "Slot":
         queue = self._started if call.has_started else self._fresh
         if size:
-            queue = self._uploads
+            queue = self._started_uploads if call.has_started else self._fresh_uploads
+        left = call.deadline - time.monotonic()  # it gets no more back, so endless retries end
         reserve = call.reserve()
         granted = self._runtime.event()
         with self._mutex:
             queue[granted] = size
             self._grant()
+            if granted not in queue:
+                return Slot(self, size)  # it has not waited, so it needs no reserve
         try:
             while True:
                 has_slot = await granted.wait(call.deadline - reserve - time.monotonic())
-                if not call.has_started:
-                    call.note_progress(self._last_served)
+                if size:
+                    call.note_progress(self._last_upload_served, left)
+                elif not call.has_started:
+                    call.note_progress(self._last_served, left)
                 if time.monotonic() >= call.deadline - reserve:
                     raise not_sent()
                 if has_slot:
@@ -122,10 +134,8 @@ class Limiter:
         """Give the free slots to uploads and other requests in turn, so that neither starve."""
         while self._free > 0:
             queue = self._started or self._fresh
-            upload = next(iter(self._uploads.values()), 0)
-            fits = upload > 0 and (self._bytes == 0 or self._bytes + upload <= self._max_bytes)
-            if fits and not (queue and self._was_upload):
-                queue = self._uploads
+            if self._next_upload_fits() and not (queue and self._was_upload):
+                queue = self._started_uploads or self._fresh_uploads
             if not queue:
                 return
             granted, size = queue.popitem(last=False)
@@ -133,6 +143,10 @@ class Limiter:
             self._bytes += size
             self._was_upload = size > 0
             granted.set()
+
+    def _next_upload_fits(self) -> bool:
+        size = next(iter((self._started_uploads or self._fresh_uploads).values()), 0)
+        return size > 0 and (self._bytes == 0 or self._bytes + size <= self._max_bytes)
 
 
 class Slot:

@@ -178,3 +178,40 @@ class UploadTest(unittest.IsolatedAsyncioTestCase):
         cancelled.cancel()
         await self.settle()
         self.assertTrue(following.done())
+
+    def stop_clock(self) -> mock.Mock:
+        now = mock.Mock(return_value=0)
+        self.enterContext(mock.patch("rondodb._limiter.time", mock.Mock(monotonic=now)))
+        return now
+
+    async def test_started_upload_goes_first_and_keeps_its_time(self) -> None:
+        now = self.stop_clock()
+        limiter = Limiter(AsyncioRuntime(), 64)
+        update = Call(10, has_default_limit=True, has_started=True)
+        calls = [Call(3600), Call(3600), update]
+        first, _, started = [asyncio.create_task(limiter.acquire(c, 8 * MIB)) for c in calls]
+        await self.settle()
+        now.return_value = 8
+        first.result().release(was_served=True)
+        await self.settle()
+        self.assertIsInstance(started.result(), Slot)
+        self.assertEqual(update.deadline, 18)  # with more, conflicts would never end
+
+    async def test_small_calls_extend_only_uploads_that_wait_for_a_slot(self) -> None:
+        for size, deadline in (1, 25), (8, 15):
+            now = self.stop_clock()
+            limiter = Limiter(AsyncioRuntime(), 2)
+            stuck = await limiter.acquire(Call(3600), 8 * MIB)
+            small = await limiter.acquire(Call(3600))
+            call = Call(15, has_default_limit=True)
+            waiter = asyncio.create_task(limiter.acquire(call, size * MIB))
+            await self.settle()
+            now.return_value = 10
+            small.release(was_served=True)
+            stuck.release(was_served=False)
+            await waiter
+            self.assertEqual(call.deadline, deadline)
+
+    async def test_upload_that_need_not_wait_needs_no_reserve(self) -> None:
+        self.stop_clock()
+        await Limiter(AsyncioRuntime(), 1).acquire(Call(1, last_round=2), MIB)

@@ -26,8 +26,8 @@ export interface Call {
 export type WaitOutOverload = (refusal: RondoError, call: Call) => Promise<boolean>;
 
 /** Restarts the default time limit, which is there to end calls that get nowhere. */
-export function noteProgress(call: Call, at = performance.now()): void {
-  if (call.hasDefaultLimit) call.until = Math.max(call.until, at + DEFAULT_TIMEOUT_MS);
+export function noteProgress(call: Call, at = performance.now(), leftMs = DEFAULT_TIMEOUT_MS): void {
+  if (call.hasDefaultLimit) call.until = Math.max(call.until, at + leftMs);
 }
 
 // A larger body is an upload. Uploads share this much for each slot: by default 10 MiB, a little less than
@@ -52,7 +52,10 @@ export class Limiter {
   // its read would be out of date.
   readonly #started = new Set<Waiter>();
   readonly #fresh = new Set<Waiter>();
-  readonly #uploads = new Set<Waiter>(); // strictly in order, so that smaller ones cannot starve a large one
+  readonly #startedUploads = new Set<Waiter>(); // each strictly in order, so that smaller ones cannot starve a large one
+  readonly #freshUploads = new Set<Waiter>();
+  #lastUploadServed = -Infinity; // like #lastServed, for the uploads that wait
+  #hasUploadFailed = false; // the last one that ended was not served
   readonly #maxBytes: number;
   #bytes = 0; // of the uploads in flight
   #wasUpload = false; // the last waiter that got a slot
@@ -81,7 +84,7 @@ export class Limiter {
     let isHeld = true;
     const waitOut: WaitOutOverload = async ({ circumstances }, { until, signal }) => {
       isHeld = false;
-      this.#passOn(bytes);
+      this.#passOn(bytes, false);
       // It queues like a new call, so that it starves none, but its deadline is not extended.
       const retry = { until, signal, lastRoundMs: circumstances.roundMs };
       if (!(await waitAfterOverload(retry, circumstances.retryAfterMs))) return false;
@@ -96,27 +99,28 @@ export class Limiter {
       call.started = performance.now(); // the wait is not part of the next round
       return true;
     };
+    let wasServed = true;
     try {
-      const result = await send(waitOut);
-      this.#lastServed = performance.now();
-      return result;
+      return await send(waitOut);
     } catch (error) {
+      wasServed = error instanceof RondoError && !isNodeFailure(error);
       if (!(error instanceof RondoError)) throw error;
-      if (!isNodeFailure(error)) this.#lastServed = performance.now();
       throw withCallerStack(error);
     } finally {
-      if (isHeld) this.#passOn(bytes);
+      if (isHeld) this.#passOn(bytes, wasServed);
     }
   }
 
   /** Returns undefined once the call has a slot. */
   #wait(call: Call, bytes: number): Promise<RondoError | undefined> {
     let queue = call.started === undefined ? this.#fresh : this.#started;
-    if (bytes > 0) queue = this.#uploads;
+    if (bytes > 0) queue = call.started === undefined ? this.#freshUploads : this.#startedUploads;
+    const leftMs = call.until - performance.now(); // it gets no more back, so endless retries end
     const reserve = call.hasDefaultLimit ? 0 : reserveOf(call);
     const waitLeft = () => call.until - reserve - performance.now();
     const extend = () => {
-      if (call.started === undefined) noteProgress(call, this.#lastServed);
+      if (bytes > 0) noteProgress(call, this.#lastUploadServed, leftMs);
+      else if (call.started === undefined) noteProgress(call, this.#lastServed, leftMs);
     };
     return new Promise((resolve) => {
       const leave = (error?: RondoError) => {
@@ -146,7 +150,11 @@ export class Limiter {
   }
 
   /** Gives a slot and its bytes to the next waiters, or frees them. */
-  #passOn(bytes: number): void {
+  #passOn(bytes: number, wasServed: boolean): void {
+    if (wasServed) this.#lastServed = performance.now();
+    if (bytes > 0) this.#hasUploadFailed = !wasServed;
+    const movesUploads = bytes > 0 || (!this.#hasUploadFailed && this.#nextUploadIfItFits());
+    if (wasServed && movesUploads) this.#lastUploadServed = this.#lastServed;
     this.#free++;
     this.#bytes -= bytes;
     this.#grant();
@@ -156,14 +164,18 @@ export class Limiter {
   #grant(): void {
     while (!this.isFull) {
       let [next] = this.#started.size > 0 ? this.#started : this.#fresh;
-      const [upload] = this.#uploads;
-      const fits = upload && (this.#bytes === 0 || this.#bytes + upload.bytes <= this.#maxBytes);
-      if (fits && !(next && this.#wasUpload)) next = upload;
+      const upload = this.#nextUploadIfItFits();
+      if (upload && !(next && this.#wasUpload)) next = upload;
       if (!next) return;
       this.#free--;
       this.#bytes += next.bytes;
       this.#wasUpload = next.bytes > 0;
       next.grant();
     }
+  }
+
+  #nextUploadIfItFits(): Waiter | undefined {
+    const [next] = this.#startedUploads.size > 0 ? this.#startedUploads : this.#freshUploads;
+    return next && (this.#bytes === 0 || this.#bytes + next.bytes <= this.#maxBytes) ? next : undefined;
   }
 }

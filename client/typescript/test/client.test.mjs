@@ -6,6 +6,7 @@ import { readFileSync } from "node:fs";
 import test from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { Client, InexactNumberError, InvalidArgumentError, LockHeldError, LockLostError, OutcomeUnknownError, SiblingsError } from "rondodb";
+import { Limiter } from "../dist/limiter.js";
 
 // Runs a test whose clock jumps to the next timer whenever it has nothing else to do.
 function virtual(name, body) {
@@ -594,6 +595,31 @@ virtual("an aborted upload makes way for the next", async () => {
   await assert.rejects(aborted, { outcome: "not_applied" });
   await Promise.all([first, next]);
   assert.equal(seconds(), 1.5);
+});
+
+virtual("a started upload goes first and keeps its time", async () => {
+  const limiter = new Limiter(64);
+  const calls = [undefined, undefined, 0, 0].map((started) => ({ until: 10_000, hasDefaultLimit: true, started }));
+  const ends = calls.map((call) => limiter.run(call, () => sleep(8000).then(seconds), mebibytes(8)));
+  assert.deepEqual(await Promise.all(ends), [8, 32, 16, 24]);
+  assert.equal(calls[3].until, 26_000, "with more, conflicts would never end");
+});
+
+for (const [size, until] of [[1, 25_000], [8, 15_000]]) {
+  virtual(`small calls extend only uploads that wait for a slot: ${size} MiB`, async () => {
+    const limiter = new Limiter(2);
+    const call = { until: 15_000, hasDefaultLimit: true };
+    await Promise.allSettled([
+      limiter.run({ until: 60_000 }, () => sleep(50_000), mebibytes(8)),
+      limiter.run({ until: 60_000 }, () => sleep(10_000)),
+      limiter.run(call, takesASecond, mebibytes(size)),
+    ]);
+    assert.equal(call.until, until);
+  });
+}
+
+virtual("an upload that need not wait needs no reserve", async () => {
+  await new Limiter(1).run({ until: 1000, lastRoundMs: 2000 }, takesASecond, mebibytes(1));
 });
 
 virtual("a full queue does not cost a lock", async () => {
