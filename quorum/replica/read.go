@@ -19,7 +19,7 @@ const MaxDiskReads = 8
 // LargeObject is the size in bytes from which an object on disk needs a read of its own instead of a batch.
 const LargeObject = 1 << 20
 
-// smallObject is the size in bytes below which the store may not know the size of an object before it reads it.
+// smallObject is the size in bytes below which an object may be read before its size is known.
 const smallObject = 256 << 10
 
 // TryRead is like Read, but reads from memory only and never blocks. If ok is false, call Read.

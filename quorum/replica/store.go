@@ -28,7 +28,7 @@ type Local interface {
 	Get(key ring.Key) (object []byte, digest uint64, err error)
 
 	// ReadSize returns an upper bound of the size of an object, without reading it. It may return less for
-	// one below negligible bytes, which must be at least 256 KiB. It may wait for the disk.
+	// one below negligible bytes, which must be at least 16 KiB. It may wait for the disk.
 	ReadSize(key ring.Key, negligible int) int
 
 	// MergeWrite merges object into the stored object, and reports whether the store now holds more than

@@ -38,7 +38,7 @@ var sizes = []struct {
 	{"64KiB", 64<<10 - margin}, // the cache's largest object; peer.LargePayload
 	{"100KB", 100_000},
 	{"160KB", 160_000},           // a hundred fill a batch
-	{"256KiB", 256<<10 - margin}, // the store tracks the size of larger objects
+	{"256KiB", 256<<10 - margin}, // a single read reserves larger objects first
 	{"400KiB", item.MaxSize - margin},
 	{"768KiB", 768<<10 - margin}, // what may use a budget's headroom
 	{"1MiB", 1<<20 - margin},     // replica.LargeObject

@@ -6,13 +6,13 @@ import (
 )
 
 // minTrackedSize is the size in bytes from which write filters record the size of a value.
-const minTrackedSize = 256 << 10
+const minTrackedSize = 16 << 10
 
 // maxCompression is more than snappy can achieve: its best element has 3 bytes, and stands for 64.
 const maxCompression = 22
 
 // ReadSize returns an upper bound of the size of a key's value, without reading it. It may return less
-// for a value below negligible bytes or 256 KiB, and then usually needs no disk access. Replaced values
+// for a value below negligible bytes or 16 KiB, and then usually needs no disk access. Replaced values
 // count until they are compacted, and so do neighbors in the same block, which Get would read too. The key
 // must be in Config.KeySpace.
 func (db *DB) ReadSize(key []byte, negligible int) int {
