@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -35,6 +36,9 @@ const (
 	// maxUnreservedValue is the size in bytes up to which a lock returns its value before memory is reserved
 	// for it. maxKeysInFlight bounds the total.
 	maxUnreservedValue = 64 << 10
+
+	// lockCopies is how often a locked value is charged. Like a written one, it is also stored and sent to two replicas.
+	lockCopies = 4
 )
 
 // runWithLocks waits behind this node's other transactions on the same keys, and then makes attempts.
@@ -113,7 +117,7 @@ type lockRound struct {
 	lease     *quorum.Lease
 	waitUntil time.Time
 
-	mu      sync.Mutex      // guards the fields below, t.slowestKey, t.refusedKeys, t.lockedAt and the request's memory
+	mu      sync.Mutex      // guards the fields below, t.slowestKey, t.refusedKeys and t.lockedAt
 	objects []vclock.Object // parallel to t.keys; empty for the keys that are not locked
 	sizes   []int           // of their values, as far as they are known
 	locked  []ring.Key      // the keys that are worth releasing, even after a failure
@@ -142,15 +146,21 @@ func (t *transaction) lockAll(ctx context.Context, lock register.Lock, lease *qu
 
 	// A lock rewrites and returns its value. So a large one is only measured at first, and its memory reserved.
 	r.lockRemaining(ctx, min(maxUnreservedValue, api.MaxTxnReadBytes/len(t.keys)))
+	r.reserveMeasured(ctx)
 	r.lockRemaining(ctx, api.MaxTxnReadBytes)
 	t.isDuplicate = t.hasToken() && (r.objects[t.token].Empty() || isRecorded(r.objects[t.token]))
 	return r.objects, r.locked, r.failure
 }
 
+// isComplete reports whether no key is left that is worth locking.
+func (r *lockRound) isComplete() bool {
+	isReplay := r.t.hasToken() && isRecorded(r.objects[r.t.token])
+	return r.failure != nil || isReplay || len(r.locked) == len(r.t.keys)
+}
+
 // lockRemaining locks the keys that are not locked yet, except for values of more than maxSize bytes.
 func (r *lockRound) lockRemaining(ctx context.Context, maxSize int) {
-	isReplay := r.t.hasToken() && isRecorded(r.objects[r.t.token])
-	if r.failure != nil || isReplay || len(r.locked) == len(r.t.keys) {
+	if r.isComplete() {
 		return
 	}
 	inParallel(r.t.keys, func(i int) {
@@ -220,11 +230,29 @@ func (r *lockRound) lockKey(ctx context.Context, i int, lock register.Lock, opti
 // recordSize records the size of a value, and checks the total. The caller must hold mu.
 func (r *lockRound) recordSize(i, size int) *request.Error {
 	r.sizes[i] = size
-	total := 0
+	if r.totalSize() > api.MaxTxnReadBytes {
+		return readLimitError()
+	}
+	return nil
+}
+
+func (r *lockRound) totalSize() (total int) {
 	for _, size := range r.sizes {
 		total += size
 	}
-	return r.t.checkSize(total, 0)
+	return total
+}
+
+// reserveMeasured waits for the memory to lock the values that were only measured. A refusal would let the next
+// transaction on these keys measure them in vain too.
+func (r *lockRound) reserveMeasured(ctx context.Context) {
+	if r.isComplete() {
+		return
+	}
+	until := earlier(budget.WaitDeadline(ctx), r.waitUntil)
+	if !r.t.request.Memory.Grow(ctx, until, r.t.baseMemory+lockCopies*int64(r.totalSize())) {
+		r.failure = request.MemoryError()
+	}
 }
 
 // abortedError returns the error of an attempt that had all its locks. Its slot does not say who aborted it.
