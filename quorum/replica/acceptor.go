@@ -51,19 +51,22 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 		r.config.OnPromise(group, req.Promise)
 	}
 
-	encoded, digest, err := r.store.Get(req.Key)
-	if err != nil {
-		return response, err
+	encoded, digest, cached := r.store.TryGet(req.Key, true)
+	if !cached || digest != req.KnownDigest {
+		encoded, digest, err = r.store.Get(req.Key)
+		if err != nil {
+			return response, err
+		}
 	}
 	if r.ringChanged(own, ringVersion) {
 		// This node may have dropped the key since it admitted the request. Repeating a promise is harmless.
 		return r.Prepare(ringVersion, req)
 	}
-	if len(encoded) == 0 {
-		return response, nil
-	}
 	if req.KnownDigest != 0 && digest == req.KnownDigest {
 		response.IsKnown = true
+		return response, nil
+	}
+	if len(encoded) == 0 {
 		return response, nil
 	}
 	response.Object, err = vclock.DecodeObject(encoded)
