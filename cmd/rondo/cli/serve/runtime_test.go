@@ -26,7 +26,7 @@ func TestHeapLimit(t *testing.T) {
 		assert.Equal(t, c.want, heapLimit(c.lasting, c.lasting, c.cache, c.container), "%+v", c)
 	}
 	assert.EqualValues(t, 900*mib, heapLimit(50*mib, 600*mib, 0, math.MaxInt64), "during a peak")
-	assert.EqualValues(t, 500*mib, heapLimit(50*mib, 600*mib, 0, 1000*mib), "during a peak in a container")
+	assert.EqualValues(t, 600*mib, heapLimit(50*mib, 600*mib, 0, 900*mib), "during a peak in a container")
 }
 
 // Memory allocated during startup counts as baseline; spikes of less than a minute do not.
