@@ -25,7 +25,7 @@ import (
 func heapLimit(baseline, recentPeak, cacheSize, memoryLimit int64) int64 {
 	const typicalLimit = 400 << 20
 	available := max(memoryLimit-cacheSize, memoryLimit/2)
-	forPeaks := min(recentPeak*3/2, available*2/3) // the next peak must fit on top of the garbage
+	forPeaks := min(recentPeak*3/2, available/3*2) // the next peak must fit on top of the garbage
 	return min(max(typicalLimit, 2*baseline, forPeaks), available/5*4)
 }
 
