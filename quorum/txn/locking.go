@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -39,6 +40,9 @@ const (
 
 	// lockCopies is how often a locked value is charged. Like a written one, it is also stored and sent to two replicas.
 	lockCopies = 4
+
+	// maxLockMemory limits that charge, because the locks that this node leads need the same budget again.
+	maxLockMemory = 3 * api.MaxTxnReadBytes / 2
 )
 
 // runWithLocks waits behind this node's other transactions on the same keys, and then makes attempts.
@@ -152,15 +156,15 @@ func (t *transaction) lockAll(ctx context.Context, lock register.Lock, lease *qu
 	return r.objects, r.locked, r.failure
 }
 
-// isComplete reports whether no key is left that is worth locking.
-func (r *lockRound) isComplete() bool {
+// hasNothingToLock reports whether no key is left that is worth locking.
+func (r *lockRound) hasNothingToLock() bool {
 	isReplay := r.t.hasToken() && isRecorded(r.objects[r.t.token])
-	return r.failure != nil || isReplay || len(r.locked) == len(r.t.keys)
+	return r.failure != nil || isReplay || !slices.ContainsFunc(r.objects, vclock.Object.Empty)
 }
 
 // lockRemaining locks the keys that are not locked yet, except for values of more than maxSize bytes.
 func (r *lockRound) lockRemaining(ctx context.Context, maxSize int) {
-	if r.isComplete() {
+	if r.hasNothingToLock() {
 		return
 	}
 	inParallel(r.t.keys, func(i int) {
@@ -246,11 +250,12 @@ func (r *lockRound) totalSize() (total int) {
 // reserveMeasured waits for the memory to lock the values that were only measured. A refusal would let the next
 // transaction on these keys measure them in vain too.
 func (r *lockRound) reserveMeasured(ctx context.Context) {
-	if r.isComplete() {
+	if r.hasNothingToLock() {
 		return
 	}
 	until := earlier(budget.WaitDeadline(ctx), r.waitUntil)
-	if !r.t.request.Memory.Grow(ctx, until, r.t.baseMemory+lockCopies*int64(r.totalSize())) {
+	bytes := min(lockCopies*r.totalSize(), maxLockMemory)
+	if !r.t.request.Memory.Grow(ctx, until, r.t.baseMemory+int64(bytes)) {
 		r.failure = request.MemoryError()
 	}
 }
