@@ -44,8 +44,8 @@ func (c *Coordinator) getBatch(ctx context.Context, reads []*Read, memory *budge
 	}
 	options := &reads[0].Options
 	maxBytes := api.MaxBatchBytes
-	if options.Streamed {
-		maxBytes = maxStreamedBytes
+	if options.ForWatcher {
+		maxBytes = maxWatcherBytes
 	}
 	c.readAll(ctx, reads, newResponseLimit(memory, maxBytes, options.waitForMemoryUntil(ctx)))
 	for _, r := range reads {
@@ -268,7 +268,7 @@ func reserveRound(ctx context.Context, batches []*readBatch, held int64, limit *
 		return false
 	}
 
-	spare := limit.memory.GrowSpare(min(objects*guessedObjectSize, room))
+	spare := limit.memory.GrowSpare(min(objects*spareBytesPerObject, room))
 	for _, batch := range batches {
 		bytes := batch.expectedBytes + spare*batch.objects/max(objects, 1)
 		batch.request.MaxBytes = int(max(1, min(bytes, api.MaxBatchBytes)))

@@ -68,6 +68,7 @@
 //	ring_change.go              retries under a newer ring, and the write gate
 //	sample_*.go                 what weaker consistency levels would save and miss
 //	write_distribution.go       sends an object to another region only once
+//	read_memory.go              reserves memory before replicas return objects
 //	write_memory.go             limits the memory of writes that read large objects
 //	forward_messages.go         the encoding of forwarded writes and their results
 //	calls.go                    single messages to replicas

@@ -49,7 +49,7 @@ type ReplicaState struct {
 // Explain asks the replicas of a key what each of them stores, without repairing anything. It lists
 // every owner and pending owner, and the next alwaysListedFallbacks nodes of the preference list.
 // Nodes further down are listed only if they hold a hint. A replica that does not respond is part
-// of the result, and not an error. Large objects are reserved in memory, which may be nil.
+// of the result, and not an error. memory is charged for large objects before they are read; nil means no limit.
 func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.Share) (Explanation, error) {
 	if e := c.admitOperation(ctx, &c.listings); e != nil {
 		e.Outcome = ""

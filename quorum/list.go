@@ -201,7 +201,7 @@ type pager struct {
 	page      ListPage
 
 	readWindow     budget.Window // how many keys to read at once
-	objectBytes    int64         // size of the objects and names that are kept, including those of scans
+	keptBytes      int64         // size of the objects and names that are kept, including those of scans
 	memoryDeadline time.Time     // when the page stops waiting for memory
 
 	segmentEnd int // with ListOptions.Segments, the first partition after the segment
@@ -348,7 +348,7 @@ func (p *pager) runRound(ctx context.Context) *request.Error {
 	if err != nil {
 		return err
 	}
-	release, err := p.awaitTurn(ctx, result)
+	release, err := p.holdPageKeys(ctx, result)
 	if err != nil {
 		return err
 	}

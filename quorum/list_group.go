@@ -246,7 +246,7 @@ func (a *groupScanAttempt) send(ctx context.Context, i int, withObjects bool) {
 	req.Partitions = []int{a.target.partition}
 	req.Page = &replica.PageQuery{Span: a.source.span, WithDigests: wantsValues, WithObjects: wantsValues && withObjects}
 	if req.Page.WithObjects { // those that do not fit are read as a batch
-		a.reserved[i] = a.source.options.Memory.GrowSpare(int64(min(req.Limit*guessedObjectSize, replica.MaxScanBytes)))
+		a.reserved[i] = a.source.options.Memory.GrowSpare(int64(min(req.Limit*spareBytesPerObject, replica.MaxScanBytes)))
 		req.MaxBytes = max(1, int(a.reserved[i]))
 	}
 

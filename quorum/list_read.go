@@ -21,21 +21,20 @@ const (
 	shortPageKeys  = 128    // up to this many keys are not counted
 )
 
-// awaitTurn waits until the page may decide about the keys of a scan. After a success, the caller must call release.
-func (p *pager) awaitTurn(ctx context.Context, result scanResult) (release func(), _ *request.Error) {
+// holdPageKeys waits until the page may decide about the keys of a scan. After a success, the caller must call release.
+func (p *pager) holdPageKeys(ctx context.Context, result scanResult) (release func(), _ *request.Error) {
 	var keys int64
 	for _, response := range result.responses {
 		keys = max(keys, int64(len(response.Entries)))
 	}
-	if keys <= shortPageKeys {
+	if keys <= shortPageKeys+1 { // a scan returns one entry beyond the page
 		return func() {}, nil
 	}
-	ctx, cancel := context.WithDeadline(ctx, p.memoryDeadline)
-	defer cancel()
-	if err := p.c.pageKeys.Acquire(ctx, request.UserOf(ctx), keys); err != nil {
+	release, err := p.c.pageKeys.Hold(ctx, p.memoryDeadline, request.UserOf(ctx), keys)
+	if err != nil {
 		return nil, request.LimitError(err)
 	}
-	return func() { p.c.pageKeys.Release(keys) }, nil
+	return release, nil
 }
 
 // newRead returns the read of a key whose object may have size bytes, or 0 if that is unknown. The quorum is
@@ -85,4 +84,4 @@ func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *req
 }
 
 // releaseUnused returns the memory of everything that the page has reserved or read, but does not keep.
-func (p *pager) releaseUnused() { p.options.Memory.Shrink(max(p.objectBytes, int64(p.page.Size))) }
+func (p *pager) releaseUnused() { p.options.Memory.Shrink(max(p.keptBytes, int64(p.page.Size))) }

@@ -83,8 +83,8 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 			}
 		}
 	}
-	s.objectBytes = int64(size)
-	if !s.options.Memory.TryGrow(s.objectBytes) {
+	s.keptBytes = int64(size)
+	if !s.options.Memory.TryGrow(s.keptBytes) {
 		return scanResult{}, request.MemoryError()
 	}
 	s.recordMissing(plan, scans, settings.N)

@@ -16,11 +16,11 @@ import (
 // docs/design/read.md.
 
 const (
-	// guessedObjectSize is how many bytes a read asks the budget to spare for an object of unknown size.
-	guessedObjectSize = 16 << 10
+	// spareBytesPerObject is how many bytes a read asks the budget to spare for an object of unknown size.
+	spareBytesPerObject = 16 << 10
 
-	// maxStreamedBytes limits the objects of a batch with ReadOptions.Streamed.
-	maxStreamedBytes = 512 << 10
+	// maxWatcherBytes limits the objects of a batch with ReadOptions.ForWatcher.
+	maxWatcherBytes = 512 << 10
 )
 
 // responseLimit limits the objects that a batch returns to maxBytes, and charges them to
@@ -61,7 +61,7 @@ func (l *responseLimit) reserve(ctx context.Context, bytes int64) bool {
 	return l.memory.Grow(ctx, l.waitUntil, l.baseline+l.bytes+bytes)
 }
 
-// releaseUnused returns the reserved memory, except that of the objects so far, and keep more bytes.
+// releaseUnused shrinks the reservation to the objects so far plus keep bytes.
 func (l *responseLimit) releaseUnused(keep int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

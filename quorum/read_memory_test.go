@@ -226,12 +226,12 @@ func TestLargeBatchReplacesAHungReplicaEarly(t *testing.T) {
 	}
 }
 
-func TestStreamedBatchHoldsLittle(t *testing.T) {
+func TestWatcherBatchHoldsLittle(t *testing.T) {
 	for size, want := range map[int]int{100_000: 5, replica.LargeObject: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newReadMemoryTest(t, 10, size, 0)
 			share := r.memory.NewShare()
-			count, _ := r.batch(t.Context(), r.owners[0], ReadOptions{Memory: &share, Streamed: true})
+			count, _ := r.batch(t.Context(), r.owners[0], ReadOptions{Memory: &share, ForWatcher: true})
 			assert.Equal(t, want, count, "keys returned")
 			assert.InEpsilon(t, want*size, r.memory.Used(), 0.01, "bytes held")
 			assert.LessOrEqual(t, r.objectsRead(), want+2, "objects read")

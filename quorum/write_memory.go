@@ -36,14 +36,16 @@ func (w *write) reserveReplaced(ctx context.Context) *request.Error {
 	// A write that starts too late would time out with an unknown outcome. One that gives up here is not applied.
 	ctx, cancel := withHalfDeadline(ctx)
 	defer cancel()
-	copies := len(w.target.replicas) + 1 // the store reads the object again to update it
-	bytes := min(int64(size)*int64(copies), maxReplacedBytes)
+	bytes := min(int64(size)*w.replacedCopies(), maxReplacedBytes)
 	if err := w.c.replacedMemory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
 		return request.LimitError(err)
 	}
 	w.replacedBytes = bytes
 	return nil
 }
+
+// replacedCopies returns how often the old object is read: by each replica, and by the store to update it.
+func (w *write) replacedCopies() int64 { return int64(len(w.target.replicas) + 1) }
 
 // releaseReplaced undoes reserveReplaced.
 func (w *write) releaseReplaced() {

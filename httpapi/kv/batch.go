@@ -3,10 +3,8 @@ package kv
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"net/http"
-	"sync"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
@@ -23,8 +21,8 @@ import (
 
 // An operation in progress takes up to 10 KiB, however small its value. So long batches take turns.
 const (
-	maxBatchOperations = 12_000 // of all batches of a node
-	shortBatch         = 128    // up to this many operations are not counted
+	maxOperationsInBatches = 12_000 // of all batches of a node
+	shortBatch             = 128    // up to this many operations are not counted
 )
 
 // BatchQuery holds the parameters of a batch, which apply to all of its operations.
@@ -79,11 +77,14 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	}
 	ctx, cancel := c.Context()
 	defer cancel()
-	endTurn, err := h.awaitBatchTurn(ctx, len(elements))
-	if err != nil {
-		return err
+	release := func() {}
+	if len(elements) > shortBatch {
+		release, err = h.batchOperations.Hold(ctx, budget.WaitDeadline(ctx), request.UserOf(ctx), int64(len(elements)))
+		if err != nil {
+			return request.LimitError(err)
+		}
 	}
-	defer endTurn()
+	defer release()
 
 	operations, err := h.parseBatch(c, &query, elements)
 	if err != nil {
@@ -102,22 +103,9 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 		write.Err = cmp.Or(write.Err, readOnlyErr)
 	}
 
-	endTurn() // the client may be slow
+	release() // the client may be slow
 	sendBatchResults(c, operations, query.fullReceipt)
 	return nil
-}
-
-// awaitBatchTurn waits until a batch may begin. After a success, the caller must call endTurn at least once.
-func (h *Handlers) awaitBatchTurn(ctx context.Context, operations int) (endTurn func(), _ error) {
-	if operations <= shortBatch {
-		return func() {}, nil
-	}
-	ctx, cancel := context.WithDeadline(ctx, budget.WaitDeadline(ctx))
-	defer cancel()
-	if err := h.batchOperations.Acquire(ctx, request.UserOf(ctx), int64(operations)); err != nil {
-		return nil, request.LimitError(err)
-	}
-	return sync.OnceFunc(func() { h.batchOperations.Release(int64(operations)) }), nil
 }
 
 // splitBatch returns the JSON object of each operation in a request body.

@@ -99,7 +99,7 @@ type Handlers struct {
 	watchReads *budget.Queue
 	feedReads  *budget.Queue // separate, because these reads wait for a slow replica
 
-	batchOperations *budget.Queue // see maxBatchOperations
+	batchOperations *budget.Queue // see maxOperationsInBatches
 	exportReads     *semaphore.Weighted
 
 	watchers      *budget.Limit // watch streams and long polls
@@ -115,7 +115,7 @@ type Handlers struct {
 func New(config Config) *Handlers {
 	return &Handlers{
 		config:          config,
-		batchOperations: budget.NewQueue("batch_operations", maxBatchOperations),
+		batchOperations: budget.NewQueue("batch_operations", maxOperationsInBatches),
 		watchReads:      budget.NewQueue("watch_reads", maxWatchReads),
 		feedReads:       budget.NewQueue("feed_reads", maxWatchReads),
 		exportReads:     semaphore.NewWeighted(maxExportReads),

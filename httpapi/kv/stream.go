@@ -37,7 +37,7 @@ const (
 	pendingKeyBytes = 16
 
 	// watchBatchBytes is the size of the values that a stream aims to read at once. It is half of the
-	// limit of quorum.ReadOptions.Streamed.
+	// limit of quorum.ReadOptions.ForWatcher.
 	watchBatchBytes = 256 << 10
 
 	// maxSinglesAfterRefusal is how many keys a stream reads one by one before it tries another batch.
@@ -206,7 +206,7 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 }
 
 // sendKeys reads keys in one batch, sends those that it could read, and reports their sizes to window. It
-// returns the keys that did not fit, and adds the others to s.pending. It returns an error instead if the whole
+// returns the keys that did not fit, and adds those that have failed to s.pending. It returns an error instead if the whole
 // batch has failed, or if a read is invalid.
 func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budget.Window) (postponed []string, _ error) {
 	memory := s.call.Memory.NewSibling()

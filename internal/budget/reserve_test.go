@@ -111,3 +111,25 @@ func TestGrowDoesNotStarveAcquire(t *testing.T) {
 		assert.True(t, <-growing)
 	})
 }
+
+func TestStalledHolderLeavesRoomInAQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewQueue("keys", 12)
+		hold := func(user string, n int64) (func(), error) {
+			return q.Hold(t.Context(), WaitDeadline(t.Context()), user, n)
+		}
+		release, err := hold("heavy", 8)
+		require.NoError(t, err)
+		_, err = hold("heavy", 1)
+		assert.Error(t, err, "beyond two thirds")
+		_, err = hold("light", 4)
+		assert.NoError(t, err, "another user")
+
+		release()
+		release()
+		_, err = hold("heavy", 8)
+		assert.NoError(t, err, "after the release")
+		_, err = hold("light", 1)
+		assert.Error(t, err, "beyond the size")
+	})
+}

@@ -5,6 +5,7 @@
 //
 //	replica.go        Replica, and the checks of ring version and ownership
 //	read.go           reads of single keys and of batches
+//	read_limit.go     limits and reserves the bytes that a batch or scan reads
 //	write.go          writes of single keys and of batches
 //	acceptor.go       the Paxos acceptor for linearizable keys
 //	fallback.go       hints kept as a fallback replica in a sloppy quorum, and leftovers for Explain

@@ -144,7 +144,7 @@ type BatchReadResult struct {
 	// HasObject is false if the result holds only the digest.
 	HasObject bool
 
-	// Err is also set together with Size.
+	// Err is set if the read has failed, or if the object was left out and Size is set.
 	Err error
 }
 

@@ -21,7 +21,7 @@ type ScanRequest struct {
 	After      Position   // start after this entry
 	Limit      int        // maximum number of entries to return
 	MaxScanned int        // maximum number of index entries to examine
-	MaxBytes   int        // unless 0, report the sizes of the objects, and stop once they add up to this; but see WithObjects
+	MaxBytes   int        // unless 0, a listing reports sizes until they add up to this, and a key group returns no more objects
 	Partitions []int      // ascending
 	Page       *PageQuery // nil = list whole partitions
 }
