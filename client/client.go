@@ -77,7 +77,7 @@ type Config struct {
 	Timeout time.Duration
 	// MaxInFlight limits the concurrent requests; 0 means DefaultMaxInFlight. Further calls wait. Watches
 	// do not count, and the renewals and long polls of locks each have a limit of the same size.
-	// Bodies above 160 KiB also share 10 MiB, or proportionally more if it exceeds the default.
+	// Bodies above 160 KiB also share 10 MiB, or proportionally more if MaxInFlight exceeds the default.
 	MaxInFlight int
 	UserAgent   string // "" = "rondo-client"
 	// User and Password are the credentials; leave both empty for anonymous access. User is optional,

@@ -105,7 +105,7 @@ class AsyncClient:
             is 15 s, which do not run while the call is in a queue that moves.
         max_in_flight: Limits the concurrent requests. Further calls wait. Watches do not count,
             and the renewals and long polls of locks each have a limit of the same size.
-            Bodies above 160 KiB also share 10 MiB, or proportionally more if it exceeds 64.
+            Bodies above 160 KiB also share 10 MiB, or more if max_in_flight exceeds 64.
         user, password: The credentials. The password alone is enough.
         ca_file: The certificates to trust in place of the system's, such as the output of
             "rondo ca". It makes HTTPS the default, and addresses with http:// are then refused.

@@ -10,7 +10,7 @@ export interface Config {
   /**
    * Limits the concurrent requests, by default to 64. Further calls wait. Watches do not count, and the
    * renewals and long polls of locks each have a limit of the same size. Bodies above 160 KiB also share
-   * 10 MiB, or proportionally more if it exceeds 64.
+   * 10 MiB, or proportionally more if `maxInFlight` exceeds 64.
    */
   maxInFlight?: number;
   /**
