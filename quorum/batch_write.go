@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
@@ -78,9 +79,10 @@ type batchProgress struct {
 }
 
 // isTooLateForBatch reports whether earlier writes to an indexed bucket have used up the time of the batch.
-// Even a delete can change thousands of index entries, which countForStep cannot foresee.
+// Even a delete can change thousands of index entries, which countForStep cannot foresee. A batch that has
+// written little is late only because of other requests, and goes on.
 func (w *write) isTooLateForBatch() bool {
-	followsOthers := w.batch != nil && w.batch.bytes > 0
+	followsOthers := w.batch != nil && w.batch.bytes > admission.SmallWrite
 	return followsOthers && w.version.Indexes != "" && time.Now().After(w.batch.lastStart)
 }
 

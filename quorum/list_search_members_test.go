@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -170,5 +171,23 @@ func TestBatchWithManyIndexEntriesStopsInTime(t *testing.T) {
 		for _, write := range writes[2:] {
 			assert.Equal(t, api.NotApplied, errorOf(t, write.Err, api.CodeOverloaded).Outcome)
 		}
+	})
+}
+
+func TestSmallBatchSurvivesABusyStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := orders(t, 3, indexed)
+		defer c.close()
+		coordinator := c.node(1).coordinator
+		coordinator.store.Local = slowBatchStore{coordinator.store.Local}
+		writes := make([]Write, 2)
+		for i := range writes {
+			writes[i].Key = ring.NewKey("orders", fmt.Sprint(i))
+			writes[i].Value = request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"t":1}`)}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 2900*time.Millisecond) // the first write takes over a third
+		defer cancel()
+		require.NoError(t, coordinator.Batch(ctx, nil, writes, nil))
+		assert.NoError(t, writes[1].Err)
 	})
 }
