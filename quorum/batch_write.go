@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
@@ -82,7 +81,8 @@ type batchProgress struct {
 // Even a delete can change thousands of index entries, which countForStep cannot foresee. A batch that has
 // written little is late only because of other requests, and goes on.
 func (w *write) isTooLateForBatch() bool {
-	followsOthers := w.batch != nil && w.batch.bytes > admission.SmallWrite
+	const littleBytes = 1 << 10 // a few dozen deletes at most
+	followsOthers := w.batch != nil && w.batch.bytes > littleBytes
 	return followsOthers && w.version.Indexes != "" && time.Now().After(w.batch.lastStart)
 }
 
