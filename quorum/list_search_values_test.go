@@ -110,7 +110,8 @@ func TestSearchOfLargeValues(t *testing.T) {
 			page, err := c.node(2).coordinator.List(t.Context(), "orders", o)
 			require.NoError(t, err)
 			assert.LessOrEqual(t, page.Size, maxListBytes+api.MaxBatchBytes)
-			assert.GreaterOrEqual(t, share.Taken, int64(page.Size))
+			const uncounted = 1 << 30 / 4096 // the last step of a reservation may be this small
+			assert.GreaterOrEqual(t, share.Taken+uncounted, int64(page.Size))
 			share.Release()
 			got = append(got, page.Keys...)
 			o.Cursor = page.Cursor
