@@ -62,6 +62,7 @@ const (
 	CauseIsolated         = "isolated"           // it reaches too few members of its region
 	CauseLinkUnchecked    = "link_unchecked"     // a peer has not checked the MTU of the link to it yet, or not in time for safe-to-stop
 	CauseNotMember        = "not_member"         // it is joining, or outside the ring
+	CauseOutdated         = "outdated"           // it fails to fetch or save the current ring, settings and users
 	CauseOutOfService     = "out_of_service"     // it refuses requests for another reason, such as being fenced
 	CauseLargePacketsLost = "large_packets_lost" // only small packets reach it, or leave it
 	CauseProvisioning     = "provisioning"       // it is creating the declared buckets and users

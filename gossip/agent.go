@@ -53,6 +53,8 @@ type ringState struct {
 	history     atomic.Uint32               // this node's membership history: neverMember to wasMember
 	fencedBy    atomic.Uint64               // the newest epoch that has excluded this node, or 0
 	hasAccepted atomic.Bool                 // whether this node has accepted a proposal for the first ring
+
+	undecodable atomic.Pointer[undecodableLayout] // nil while layout is; see NeedsUpgrade
 }
 
 func newAgent(config Config, stats *Stats) *agent {

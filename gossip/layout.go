@@ -24,12 +24,15 @@ type layoutManager struct {
 	wakeBroadcast  pacing.Signal // wakes broadcastLoop: a layout was adopted
 	chosenRevision atomic.Uint64 // the newest revision passed to AdoptLayout; written under mu
 
+	failures atomic.Pointer[failedAdoptions] // nil unless the last attempt of layoutLoop has failed
+
 	// mu guards the remaining fields and serializes changes of the ringState. It is held while writing
 	// to disk.
 	mu             pacing.Mutex
 	form           formation
 	pending        *ring.Layout // a newer layout that could not be adopted yet
 	pendingTriedAt time.Time    // when that was last tried
+	pendingErr     error        // why that has failed
 }
 
 // loadRingState reads the layout and this node's standing in it from disk.
@@ -172,9 +175,13 @@ func (lm *layoutManager) persistLayout(old, l *ring.Layout) error {
 // proposal. The caller holds mu.
 func (lm *layoutManager) postponeAdoption(old, l *ring.Layout, err error) {
 	lm.pendingTriedAt = time.Now()
+	lm.pendingErr = err
 	newest := lm.pending == nil || positionOf(lm.pending).before(positionOf(l))
 	if old != nil && newest {
 		lm.pending = l
+	}
+	if errors.Is(err, ErrUndecodable) {
+		lm.recordUndecodable(positionOf(l), err)
 	}
 
 	if lm.markFirstOccurrence(fmt.Sprintf("adopt %d %v", l.Revision(), err)) {
@@ -182,12 +189,15 @@ func (lm *layoutManager) postponeAdoption(old, l *ring.Layout, err error) {
 	}
 }
 
-// hasPostponedLayout reports whether this node knows a layout of at least this revision that it
-// could not adopt yet.
-func (lm *layoutManager) hasPostponedLayout(revision uint64) bool {
+// postponedError returns why this node could not adopt a layout of at least this revision yet, or nil
+// if it knows no such layout.
+func (lm *layoutManager) postponedError(revision uint64) error {
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
-	return lm.pending != nil && lm.pending.Revision() >= revision
+	if lm.pending == nil || lm.pending.Revision() < revision {
+		return nil
+	}
+	return lm.pendingErr
 }
 
 // retryPostponedAdoption tries again to adopt a layout for which that failed before.
@@ -282,35 +292,53 @@ func (lm *layoutManager) announcesNewerLayout(own *ring.Layout, announced layout
 // fetchNewerLayout fetches and adopts a newer layout from a node that announces one. It reports
 // whether any node announces one, even if fetching or adopting it fails.
 func (lm *layoutManager) fetchNewerLayout() bool {
+	own := lm.layout()
 	sources := lm.nodesWithNewerLayout()
 	if len(sources) == 0 {
+		lm.recordAdoptionResult(own, nil)
 		return false
 	}
-	if lm.hasPostponedLayout(sources[0].newestPosition().revision) {
-		return true // retryPostponedAdoption handles it
+
+	err := lm.adoptLayoutOfAny(sources)
+	lm.recordAdoptionResult(own, err)
+	reason := ""
+	if err != nil {
+		reason = err.Error()
+	}
+	lm.form.setReason(reason)
+	return true
+}
+
+// adoptLayoutOfAny adopts the layout of the first source that responds. All announce the same one.
+func (lm *layoutManager) adoptLayoutOfAny(sources []*nodeState) (lastErr error) {
+	announced := sources[0].newestPosition()
+	if err := lm.postponedError(announced.revision); err != nil {
+		return err // retryPostponedAdoption handles it
 	}
 
 	for _, n := range sources {
 		l, err := lm.fetchLayoutFrom(n)
-		if err != nil && lm.ctx.Err() != nil {
-			lm.form.setReason("")
-			return true
-		}
-		if err != nil {
-			lm.form.setReason(fmt.Sprintf("cannot fetch the layout of the ring from %s: %v", n.Name, err))
+		switch {
+		case err != nil && lm.ctx.Err() != nil:
+			return nil
+		case errors.Is(err, ErrUndecodable):
+			lm.mu.Lock()
+			lm.recordUndecodable(announced, err)
+			lm.mu.Unlock()
+			return err
+		case err != nil:
+			lastErr = fmt.Errorf("cannot fetch the layout of the ring from %s: %w", n.Name, err)
 			lm.log.Debug("cannot fetch layout; retrying", "node", n.Name, "error", err)
 			continue
 		}
 
 		// If adopting fails, do not try the next node: it would send the same layout.
-		reason := ""
 		if _, err := lm.adoptReceivedLayout(l, "announced by "+n.Name); err != nil {
-			reason = fmt.Sprintf("cannot adopt the layout of the ring: %v", err)
+			return fmt.Errorf("cannot adopt the layout of the ring: %w", err)
 		}
-		lm.form.setReason(reason)
-		return true
+		return nil
 	}
-	return true
+	return lastErr
 }
 
 // fetchLayoutFrom fetches a node's current layout.
@@ -319,9 +347,12 @@ func (lm *layoutManager) fetchLayoutFrom(n *nodeState) (*ring.Layout, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fetch layout: %w", err)
 	}
+	if len(b) == 0 {
+		return nil, errors.New("fetch layout: the node has none") // it has lost its data since its announcement
+	}
 	l, err := ring.DecodeReusing(lm.layout(), b)
 	if err != nil {
-		return nil, fmt.Errorf("fetch layout: %w", err)
+		return nil, fmt.Errorf("%w: %w", ErrUndecodable, err)
 	}
 	if l.ClusterID() != n.meta.ClusterID {
 		return nil, fmt.Errorf("fetch layout: it returned ring %s but announces %s", l.ClusterID(), n.meta.ClusterID)
@@ -337,7 +368,7 @@ func (lm *layoutManager) layoutLoop() {
 		interval := formationInterval
 		if lm.layout() != nil {
 			interval = rejoinInterval
-			if len(lm.nodesWithNewerLayout()) > 0 || lm.hasPostponedLayout(0) {
+			if len(lm.nodesWithNewerLayout()) > 0 || lm.postponedError(0) != nil {
 				interval = fastRetryInterval
 			}
 		}

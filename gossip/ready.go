@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,6 +20,9 @@ func (m *Membership) Ready() (bool, string) {
 		return false, fencedReason
 	}
 	if _, reason := m.SupersededBy(); reason != "" {
+		return false, reason
+	}
+	if reason := cmp.Or(m.upgradeReason(), m.outdatedReason()); reason != "" {
 		return false, reason
 	}
 

@@ -83,10 +83,10 @@ func (t *nodeTable) markHasData() {
 }
 
 // OutOfService reports whether this node knows that the cluster continues without it, because it is
-// fenced or its ring is superseded. It must then serve only reads that salvage its data. Ready gives
-// the reason. OutOfService never blocks.
+// fenced, its ring is superseded, or it NeedsUpgrade. It must then serve at most reads that salvage its
+// data. Ready gives the reason. OutOfService never blocks.
 func (m *Membership) OutOfService() bool {
-	return m.table.isOutOfService()
+	return m.table.isOutOfService() || m.NeedsUpgrade()
 }
 
 func (t *nodeTable) isOutOfService() bool {

@@ -134,7 +134,10 @@ func (s *Server) isSessionCurrent(session *authSession) bool {
 		return s.config.IsAdminPassword(session.adminPassword)
 	}
 	layout := s.config.Node.Layout()
-	return layout != nil && s.userList(layout) == session.users && !s.hasExpired(session.expires)
+	if layout == nil || s.config.Node.NeedsUpgrade() {
+		return false
+	}
+	return s.userList(layout) == session.users && !s.hasExpired(session.expires)
 }
 
 // newSession verifies the credentials in an Authorization header.

@@ -540,6 +540,8 @@ func (f *replica) Layout() *ring.Layout {
 
 func (f *replica) OutOfService() bool { return false }
 
+func (f *replica) NeedsUpgrade() bool { return false }
+
 func (f *replica) Formed() <-chan struct{} { return f.formed }
 
 func (f *replica) PauseReason() string { return "" }

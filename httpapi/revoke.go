@@ -61,7 +61,7 @@ func (s *Server) isRevoked(session *authSession) bool {
 		return !s.config.IsAdminPassword(session.adminPassword)
 	}
 	layout := s.config.Node.Layout()
-	if layout == nil {
+	if layout == nil || s.config.Node.NeedsUpgrade() {
 		return true
 	}
 	users := s.userList(layout)

@@ -100,8 +100,8 @@ func (x *serverCall) serve() error {
 	return x.route.handler.Serve(&x.Call)
 }
 
-// awaitStart rejects a request while the node has only the ring from before its start. The built-in
-// admin can still observe it. If there is no ring at all, each handler decides.
+// awaitStart rejects a request while the node has only the ring from before its start, or needs an
+// upgrade. The built-in admin can still observe it. If there is no ring at all, each handler decides.
 func (x *serverCall) awaitStart() error {
 	node := x.server.config.Node
 	if x.route.permission == public || x.route.permission == observe || node.Layout() == nil {

@@ -28,6 +28,9 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 	if appliesSettings && !h.awaitFormed() {
 		return nil, message.NewRefusal("this node is starting, and may not have the current bucket settings yet")
 	}
+	if appliesSettings && h.node.NeedsUpgrade() {
+		return nil, message.NewRefusal("this node needs an upgrade, and does not have the current bucket settings")
+	}
 	switch op {
 	case peer.OpCoordinate, peer.OpLock, peer.OpFinishTxn:
 		return h.node.coordinator.HandleForwardedWrite(ctx, from, layout, body)

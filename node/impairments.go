@@ -124,6 +124,8 @@ func (in *instance) addMembershipImpairments(list *impairmentList, layout *ring.
 	ok, why := in.members.Membership.Ready()
 	switch {
 	case ok, in.draining.Load():
+	case in.members.IsServingMember() && in.members.IsOutdated():
+		list.add(api.CauseOutdated, why, api.AffectsChanges, api.AffectsClients)
 	case in.members.IsServingMember():
 		list.add(api.CauseIsolated, why, api.AffectsClients)
 	case !layout.IsMember(in.store.NodeID()):

@@ -38,7 +38,7 @@ func (in *instance) Ready() (bool, string) {
 // because they may be waiting for the same members as its quorums. With a wrong clock, it goes by the time
 // that it has learned from them.
 func (in *instance) ReadyWithoutQuorum() bool {
-	tolerated := []string{api.CauseIsolated, api.CauseRecovering, api.CauseProvisioning, api.CauseClock}
+	tolerated := []string{api.CauseIsolated, api.CauseOutdated, api.CauseRecovering, api.CauseProvisioning, api.CauseClock}
 	return !slices.ContainsFunc(in.impairments(), func(impairment api.Impairment) bool {
 		return health.MakesNotReady(impairment) && !slices.Contains(tolerated, impairment.Cause)
 	})
@@ -188,8 +188,11 @@ func (in *instance) Cluster() api.Cluster {
 	return out
 }
 
-// OutOfService reports whether this node is fenced, or its ring is superseded.
+// OutOfService reports whether this node is fenced, is in a superseded ring, or needs an upgrade.
 func (in *instance) OutOfService() bool { return in.members.OutOfService() }
+
+// NeedsUpgrade reports whether this build cannot decode the cluster's current layout.
+func (in *instance) NeedsUpgrade() bool { return in.members.NeedsUpgrade() }
 
 // ringConflict describes the conflict with other rings of this cluster name, or returns nil.
 func (in *instance) ringConflict() *api.RingConflict {

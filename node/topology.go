@@ -128,10 +128,10 @@ func (a bucketSettingsAdapter) ChangeSettings(ctx context.Context, change func(*
 // prepareLayout validates a new layout and readies the store for it, before it takes effect.
 func (in *instance) prepareLayout(old, next *ring.Layout) error {
 	if err := in.buckets.PrepareLayout(next); err != nil {
-		return fmt.Errorf("read the settings of buckets: %w", err)
+		return fmt.Errorf("%w: read the settings of buckets: %w", gossip.ErrUndecodable, err)
 	}
 	if _, err := auth.Decode(next.Part(ring.Users)); err != nil {
-		return fmt.Errorf("read the list of users: %w", err)
+		return fmt.Errorf("%w: read the list of users: %w", gossip.ErrUndecodable, err)
 	}
 	if old != nil && old.Version() == next.Version() {
 		return nil // the ring is the same

@@ -105,7 +105,7 @@ type Config struct {
 	Logger     *slog.Logger // nil discards the logs
 	Rand       *rand.Rand   // owned by the Manager; nil seeds one at random
 
-	// OutOfService reports whether this node is fenced, or its ring is superseded; nil means never.
+	// OutOfService reports whether this node is fenced, is in a superseded ring or needs an upgrade; nil means never.
 	OutOfService func() bool
 
 	// HasRingConflict reports whether another ring has the same cluster name; nil means never.

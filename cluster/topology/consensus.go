@@ -62,7 +62,7 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 	case !l.IsMember(m.self):
 		return refuse("is not a member of ring %d", l.Version())
 	case m.config.OutOfService() && !mayLiftFence:
-		return refuse("is fenced or superseded")
+		return refuse("is fenced or superseded, or needs an upgrade")
 	case name == failoverRegister:
 		// Even a member that may have lost promises participates, because it cannot regain its vote
 		// while a region is down. At worst two failovers begin, and the earlier one is fenced.

@@ -82,7 +82,7 @@ func (s *planner) adviceWithMajority() string {
 }
 
 func (s *planner) describeOutOfService(id ring.NodeID) string {
-	return fmt.Sprintf("%s is fenced or its ring is superseded, so the cluster has continued elsewhere: reconnect this node to it, or if that cluster is permanently lost, stop %[1]s or follow GET /readyz there", s.name(id))
+	return fmt.Sprintf("%s is fenced or superseded, or needs an upgrade, so the cluster has continued elsewhere: reconnect this node to it, or if that cluster is permanently lost, stop %[1]s or follow GET /readyz there", s.name(id))
 }
 
 // describeRebuildRisk describes what a rebuild may lose, the worst first.

@@ -29,6 +29,10 @@ type Node interface {
 	// are then not those of the cluster, and it serves only reads that salvage its data.
 	OutOfService() bool
 
+	// NeedsUpgrade reports whether the node is out of service because it cannot decode the cluster's
+	// current ring, settings or users. It then serves no data at all, and accepts only the built-in admin.
+	NeedsUpgrade() bool
+
 	// Layout returns the ring, or nil while none is known. Every request calls it.
 	Layout() *ring.Layout
 
@@ -51,14 +55,21 @@ func NotReadyError(node Node) error {
 	return problem.Reject(api.CodeNotReady, "%s", reason)
 }
 
-// AwaitLayout returns the ring, or nil until Node.Formed. On a node that has just started, it waits
-// briefly for that, so that early requests are served rather than rejected. It leaves the request at least
-// half of its remaining time.
+// AwaitLayout returns the ring, or nil until Node.Formed and while Node.NeedsUpgrade. On a node that has
+// just started, it waits briefly, so that early requests are served rather than rejected. It leaves the
+// request at least half of its remaining time.
 func (c *Call) AwaitLayout() *ring.Layout {
+	if !c.awaitFormed() || c.env.Node.NeedsUpgrade() {
+		return nil
+	}
+	return c.env.Node.Layout()
+}
+
+func (c *Call) awaitFormed() bool {
 	node := c.env.Node
 	select {
 	case <-node.Formed():
-		return node.Layout()
+		return true
 	default:
 	}
 
@@ -68,12 +79,12 @@ func (c *Call) AwaitLayout() *ring.Layout {
 	defer timer.Stop()
 	select {
 	case <-node.Formed():
-		return node.Layout()
+		return true
 	case <-timer.C:
 	case <-c.env.Stopping.Done():
 	case <-c.Request.Context().Done():
 	}
-	return nil
+	return false
 }
 
 // StreamContext returns the context for a request that has no timeout. It ends when the client

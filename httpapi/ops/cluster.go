@@ -55,6 +55,11 @@ func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.ClusterHeal
 			summary.Message = "Not ready: " + reason
 		}
 	}
+	if node.NeedsUpgrade() { // the ring by which it has judged the quorums is outdated
+		_, reason := node.Ready()
+		summary.Status = health.Unavailable
+		summary.Message = "Unavailable: " + reason
+	}
 	return summary, nil
 }
 

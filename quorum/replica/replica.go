@@ -78,7 +78,7 @@ func (r *Replica) checkInService() error {
 	if r.config.OutOfService == nil || !r.config.OutOfService() {
 		return nil
 	}
-	return message.NewRefusal("this replica is fenced or its ring is superseded, so the cluster continues elsewhere")
+	return message.NewRefusal("this replica is fenced or superseded, or needs an upgrade, so the cluster continues without it")
 }
 
 // CompatibleLayout returns this node's ring, or an error if there is none or CheckRingVersion fails.
