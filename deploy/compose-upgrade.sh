@@ -12,6 +12,9 @@ fail() {
 	exit 1
 }
 
+# The previous image may refuse the volume of a node that has started with the new one.
+way_back='to go back, see "Upgrade or change a setting" in docs/operations/docker-compose.md'
+
 # list_nodes prints the nodes whose containers match the given options of "ps".
 list_nodes() {
 	services=$(docker compose ps --all --services "$@") || exit
@@ -32,16 +35,16 @@ version_of() {
 # recreate starts nodes in new containers, and waits until they are ready.
 recreate() {
 	docker compose up -d --force-recreate --wait --wait-timeout 600 "$@" ||
-		fail "$* did not become ready: see \"docker compose logs $*\", and run this again with the new or the previous image"
+		fail "$* did not become ready: see \"docker compose logs $*\", correct the cause, and run this again; $way_back"
 	restarted=$((restarted + $#))
 }
 
 # While the nodes have different images, "up" would recreate several at once. It fails instead, and
 # prints this invalid image name, for as long as the line is in .env.
-unfinished='RONDO_IMAGE="UNFINISHED UPGRADE, run compose-upgrade.sh with the new or the previous image"'
+unfinished='RONDO_IMAGE="UNFINISHED UPGRADE, run compose-upgrade.sh with the new image"'
 
 is_unfinished() {
-	grep -qxF "$unfinished" .env
+	grep -q '^RONDO_IMAGE="UNFINISHED UPGRADE' .env
 }
 
 # select_image makes this script's Compose commands use an image.
@@ -99,7 +102,7 @@ image=
 if [ "$1" != --settings ]; then
 	select_image "$1"
 elif is_unfinished; then
-	fail "an upgrade is unfinished: give the new image to complete it, or the previous one to undo it"
+	fail "an upgrade is unfinished: give the new image to complete it; $way_back"
 fi
 
 nodes=$(list_nodes)
@@ -127,7 +130,7 @@ for node in $nodes; do
 	if ! echo "$down" | grep -qx "$node"; then
 		old=$(version_of "$node")
 		docker compose exec -T "$node" rondo safe-to-stop --wait --timeout 10m < /dev/null ||
-			fail "$node was not restarted: if a node is broken, stop it with \"docker compose stop NODE\", and run this again"
+			fail "$node was not restarted: wait until \"docker compose exec $node rondo safe-to-stop\" succeeds, or stop a broken node with \"docker compose stop NODE\", and run this again"
 		recreate "$node"
 	fi
 	new=$(version_of "$node")

@@ -125,8 +125,36 @@ func (m *Membership) IncompatibleAdvice(others ...ring.NodeID) string {
 	if !slices.ContainsFunc(others, isInRing) {
 		return "start " + m.table.namesOf(others) + " with the members' build"
 	}
+	if outlier, found := m.loneIncompatibleMember(); found {
+		return fmt.Sprintf("keep the other members running, and start %s with their build; if that refuses its data directory, move the directory aside, so that an empty node replaces the member", m.table.nameOf(outlier))
+	}
 	// Going back is no remedy, because the older build may not open a data directory that the newer one has used.
 	return "stop all nodes that run the older build, even if safe-to-stop refuses, and start them with the newer one; requests fail meanwhile"
+}
+
+// loneIncompatibleMember returns the only member that is incompatible with a running majority. It may be
+// this node.
+func (m *Membership) loneIncompatibleMember() (id ring.NodeID, found bool) {
+	var compatible, incompatible []ring.NodeID
+	members := 0
+	for _, n := range m.Nodes() {
+		if !n.Member {
+			continue
+		}
+		members++
+		if n.Incompatible {
+			incompatible = append(incompatible, n.ID)
+		} else if n.Health == Alive {
+			compatible = append(compatible, n.ID)
+		}
+	}
+	switch {
+	case len(incompatible) == 1 && len(compatible) > members/2:
+		return incompatible[0], true
+	case len(compatible) == 1 && len(incompatible) > members/2:
+		return compatible[0], true
+	}
+	return "", false
 }
 
 // unreachableAdvice says what to do about nodes that do not respond.

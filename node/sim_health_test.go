@@ -194,7 +194,10 @@ func TestClosedPeerPorts(t *testing.T) {
 	})
 }
 
-const stopOlderNodes = "stop all nodes that run the older build"
+const (
+	stopOlderNodes = "stop all nodes that run the older build"
+	restartOnlyN1  = "keep the other members running, and start n1 with their build"
+)
 
 func useIncompatibleBuild(c *Config) {
 	adjust := c.machine.adjust
@@ -242,16 +245,18 @@ func TestUpgradeWithoutCommonProtocol(t *testing.T) {
 		} {
 			message := a.healthSeenBy(name).Message
 			assert.Contains(t, message, want)
-			assert.Contains(t, message, stopOlderNodes)
+			assert.Contains(t, message, restartOnlyN1)
+			assert.NotContains(t, message, stopOlderNodes)
 			assert.NotContains(t, message, "RONDO_ADVERTISE")
 		}
-		a.wantOnlyWarning(api.WarningVersionMismatch, stopOlderNodes, "n1")
+		a.wantOnlyWarning(api.WarningVersionMismatch, restartOnlyN1, "n1")
 		readiness := a.callPath("n1", http.MethodGet, "/readyz", "").Body
 		assert.Contains(t, readiness, "no protocol version in common with n2, n3")
 		assert.NotContains(t, readiness, "check the network")
 
 		a.do("drain n3", "wait 20s")
 		assert.Contains(t, a.healthSeenBy("n2").Message, "bring n3 back")
+		assert.Contains(t, a.healthSeenBy("n2").Message, stopOlderNodes, "no build has a majority")
 
 		a.do("drain n2", "wait 20s", "start n2", "start n3", "wait 30s")
 		a.wantHealthyWithoutWarnings()

@@ -18,6 +18,7 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 // topologyMembership adapts the membership to package topology.
@@ -52,8 +53,9 @@ func (m topologyMembership) Nodes() []topology.Node {
 // topologyDataAdapter adapts anti-entropy to package topology.
 type topologyDataAdapter struct {
 	*antientropy.Repairer
-	store   *storage.Store
-	buckets *bucket.Registry
+	store    *storage.Store
+	buckets  *bucket.Registry
+	nodeName func(ring.NodeID) string
 }
 
 var _ topology.Data = topologyDataAdapter{}
@@ -72,6 +74,12 @@ func (d topologyDataAdapter) StopRisks(node ring.NodeID) []string {
 	risks := d.Repairer.StopRisks(node)
 	if node == d.store.NodeID() && d.store.LacksJournal() {
 		risks = append(risks, "its journal was deleted, and is not restored yet, so a stop would lose recent writes: check its disk")
+	}
+	if node != d.store.NodeID() {
+		// This replica answers no query of such an index, and an upgrade may make the stopped one rebuild it too.
+		d.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
+			risks = append(risks, fmt.Sprintf("%s is building the index %s of bucket %s (%d of %d keys), whose queries need the other replicas until then", d.nodeName(d.store.NodeID()), fields.Quote(index), ring.BucketName(bucket), done, keys))
+		})
 	}
 	return risks
 }

@@ -16,8 +16,9 @@ import (
 )
 
 const safeToStopHelp = `Check whether a node, given by name or ID, can be stopped now: every quorum is
-still available without it, and no pending repair depends on this node alone.
-Without an argument, the command checks the node given by --node.
+still available without it, no pending repair depends on this node alone, and no
+other node is building an index. Without an argument, the command checks the
+node given by --node.
 
 The exit code is 0 if the node can be stopped, 1 if not, and 4 if --timeout
 expired.

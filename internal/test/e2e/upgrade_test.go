@@ -5,7 +5,6 @@ package e2e
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os/exec"
@@ -174,6 +173,10 @@ func startPagingCompoundIndex(t *testing.T, nodes []*process) (finish func()) {
 	}
 
 	c := connect(t, nodes...)
+	eventually(t, time.Minute, func(ctx context.Context) error { // until the first build is complete
+		_, err := c.With(client.Options{R: "all"}).Count(ctx, "issues", "", client.Query{By: "tenant,due"})
+		return err
+	})
 	findAll := func() (keys []string, err error) {
 		query := client.Query{By: "tenant,due", Is: []string{"1"}, Range: client.Range{Limit: 1}}
 		for cursor := ""; ; {
@@ -196,9 +199,6 @@ func startPagingCompoundIndex(t *testing.T, nodes []*process) (finish func()) {
 	pager.Go(func() {
 		for pause(paging, 200*time.Millisecond) {
 			keys, err := findAll()
-			if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeIndexBuilding {
-				continue
-			}
 			if !assert.NoError(t, err) || !assert.Subset(t, keys, []string{"a", "b", "c", "siblings"}) {
 				return
 			}

@@ -78,7 +78,7 @@ record() {
     "ssh n"?" systemctl restart rondo") ;;
     "docker compose exec "* | "docker compose run "* | "ssh "*) while read -r line; do :; done ;;
     "date +%s" | 'sed -n s/.*"version"'*) echo 1; return ;;
-    "grep different cluster secrets" | "grep is building the index") return 1 ;;
+    "grep different cluster secrets") return 1 ;;
   esac
   echo two words
 }
