@@ -193,7 +193,7 @@ type Progress int
 // The values of Progress.
 const (
 	CaughtUp Progress = iota // enough logs were read to their ends to cover every write at quorum
-	Behind                   // the next page has more changes
+	Behind                   // the next page has more changes, or makes up for a lost log
 	Blocked                  // too many logs or keys cannot be read now
 )
 
@@ -228,6 +228,10 @@ func (p *Page) Finish() (token string, progress Progress) {
 		}
 	}
 
+	if p.foundLoss && isComplete {
+		// Only the next page can clear the loss, and a consumer that has caught up may not poll before another loss.
+		progress = Behind
+	}
 	if progress == CaughtUp && !isComplete {
 		isReporting := func(node ring.NodeID) bool {
 			log := p.logs[node]

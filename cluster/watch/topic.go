@@ -34,6 +34,7 @@ type dataVersion struct {
 // topic is the state of a bucket that is watched on this node. Hub.mu guards it.
 type topic struct {
 	dataVersion dataVersion                // of the data that the watchers have read
+	ringVersion uint64                     // the last one for which the feeds were woken
 	log         *changeLog                 // the changes of all nodes, for watchers that resume from a token
 	cursors     map[ring.NodeID]*logCursor // the position in the change log of each node
 
@@ -237,5 +238,20 @@ func (t *topic) removeWatcher(watcher *Watcher) {
 		if t.prefixLengths[length] == 0 {
 			delete(t.prefixLengths, length)
 		}
+	}
+}
+
+// wakeFeedsOnNewRing makes idle feeds follow a ring change at once. They must read the rest of a former
+// member's log before it is shut down, or that log counts as lost.
+func (t *topic) wakeFeedsOnNewRing(layout *ring.Layout) {
+	if layout == nil || layout.Version() == t.ringVersion {
+		return
+	}
+	t.ringVersion = layout.Version()
+	if t.tails == nil {
+		return // the bucket has no feeds
+	}
+	for watcher := range t.watchers {
+		watcher.Changed.Notify()
 	}
 }
