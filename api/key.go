@@ -116,8 +116,10 @@ type WatchEvent struct {
 	// ResumeToken, if set, is an opaque position from which a new request can resume: through any node if
 	// the bucket has Bucket.KeepChanges, and otherwise through the same node.
 	ResumeToken string `json:"resume_token,omitempty"`
-	// More means that the stream has not caught up at ResumeToken. It is set only with Bucket.KeepChanges.
+	// More means that the stream has not caught up at ResumeToken.
 	More bool `json:"more,omitempty"`
+	// Error says why the stream cannot catch up now. The token is valid, and the stream keeps trying.
+	Error *Problem `json:"error,omitempty"`
 }
 
 // ResetReason says why a watch could not resume. Later versions may add reasons.

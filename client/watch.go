@@ -30,7 +30,7 @@ const watchIdleTimeout = 22 * time.Second
 // differ. It keeps a few hundred bytes per key.
 //
 // Watch ends when ctx ends or the caller leaves the loop. An error means that no node can serve the
-// watch now, that a change could not be decoded, or that the bucket was dropped during two
+// watch now, that a change could not be read or decoded, or that the bucket was dropped during two
 // consecutive attempts to read its keys. If the loop continues, Watch reconnects, unless the request
 // is invalid or not authorized. Of the read options, it honors only R, which must be "local",
 // "quorum", "each" or "all".
@@ -96,7 +96,7 @@ func (w *watcher) run(ctx context.Context, report func(error) bool) {
 	backoff := retryBackoff
 	for {
 		w.received = false
-		err := w.consumeStream(ctx)
+		err := w.consumeStream(ctx, report)
 		if ctx.Err() != nil || errors.Is(err, errLoopEnded) {
 			return
 		}
@@ -130,8 +130,8 @@ func (w *watcher) run(ctx context.Context, report func(error) bool) {
 	}
 }
 
-// consumeStream opens one stream, and yields its changes until it ends.
-func (w *watcher) consumeStream(ctx context.Context) error {
+// consumeStream opens one stream, and yields its changes until it ends. The errors within it go to report.
+func (w *watcher) consumeStream(ctx context.Context, report func(error) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silent := time.AfterFunc(watchIdleTimeout, cancel)
@@ -153,7 +153,13 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 			if err := json.Unmarshal(line, &event); err != nil {
 				return fmt.Errorf("%w: %w", errUndecodable, err)
 			}
-			return w.deliver(ctx, event)
+			if err := w.deliver(ctx, event); err != nil {
+				return err
+			}
+			if event.Error != nil && !report(&Error{Problem: *event.Error}) {
+				return errLoopEnded
+			}
+			return nil
 		},
 	})
 	if err == nil {

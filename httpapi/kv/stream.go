@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -58,11 +59,13 @@ type watchStream struct {
 	resumeToken    string    // all changes before this position have been sent
 	sentSinceToken bool      // keys have been sent since the token last advanced
 	lastHeartbeat  time.Time // when the stream was last caught up, or last repeated its token
+	blockedSince   time.Time // the first failure since it was last caught up; zero if there was none
 
 	pending   []string          // keys that have changed, and are still to be read and sent
 	retry     pacing.Backoff    // between attempts to read pending keys
 	sentETags map[string]string // by key; suppresses duplicates, since each owner reports a change
 	expiries  map[string]int64  // by key: when to read it again because a value expires, in Unix ns
+	readErr   error             // of the last changed key that could not be read
 }
 
 func newStream(h *Handlers, c *call.Call, watcher *watch.Watcher, level request.Level, since string) *watchStream {
@@ -115,6 +118,7 @@ func (s *watchStream) run(ctx context.Context) {
 
 		var delay time.Duration
 		if len(s.pending) == 0 {
+			s.blockedSince = time.Time{}
 			s.advanceToken(changes.ResumeToken, heartbeatDue)
 			delay = s.idleDelay()
 		} else {
@@ -199,6 +203,7 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 		}
 		if err != nil {
 			s.pending = append(s.pending, keys[0])
+			s.readErr = err
 		}
 		keys = append(keys[count:], postponed...)
 	}
@@ -232,6 +237,7 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budge
 			postponed = append(postponed, keys[i])
 		} else if read.Err != nil {
 			s.pending = append(s.pending, keys[i])
+			s.readErr = read.Err
 		}
 	}
 	return postponed, nil
@@ -291,9 +297,41 @@ func (s *watchStream) advanceToken(token string, heartbeatDue bool) {
 
 // sendHeartbeatIfDue sends the old token as a heartbeat while pending keys keep it from advancing.
 func (s *watchStream) sendHeartbeatIfDue() {
-	if time.Since(s.lastHeartbeat) > heartbeatInterval {
-		s.sendTokenLine("")
-		s.lastHeartbeat = time.Now()
+	isLasting := s.recordBlocked()
+	switch {
+	case isLasting && time.Since(s.lastHeartbeat) >= s.retry.Max:
+		s.sendBlocked(s.readErr)
+	case time.Since(s.lastHeartbeat) > heartbeatInterval:
+		s.sendTokenLine(`"more":true,`)
+	default:
+		return
+	}
+	s.sentSinceToken = true // the client must also learn when it has caught up
+	s.lastHeartbeat = time.Now()
+}
+
+// recordBlocked records that the stream has failed to catch up. It reports whether that has lasted for the
+// request's timeout. A shorter delay, as during a restart, is no error.
+func (s *watchStream) recordBlocked() (isLasting bool) {
+	if s.blockedSince.IsZero() {
+		s.blockedSince = time.Now()
+	}
+	return time.Since(s.blockedSince) >= s.call.Timeout
+}
+
+// sendBlocked sends the token with the error that keeps the stream from catching up.
+func (s *watchStream) sendBlocked(err error) {
+	p := *s.call.ProblemFor(err)
+	p.Detail = "the watch cannot catch up: " + p.Detail
+	p.Outcome = "" // as for any read
+	p.RequestID = s.call.RequestID()
+	encoded, _ := json.Marshal(&p) // cannot fail
+	s.sendTokenLine(`"more":true,"error":` + string(encoded) + ",")
+
+	// One outage can block thousands of streams.
+	interval := time.Now().UnixNano() / int64(heartbeatInterval)
+	if s.handlers.blockedWatchLogged.Swap(interval) != interval {
+		s.call.Logger().Warn("a watch cannot catch up; retrying", "error", err)
 	}
 }
 

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any
 
-from ._errors import InvalidArgumentError, RondoError
+from ._errors import InvalidArgumentError, RondoError, from_problem
 from ._failover import NETWORK_ERRORS, Cluster, Reply, network_error
 from ._model import NO_CONTEXT, ChangePage, Entry, Page
 from ._session import Session
@@ -201,6 +201,8 @@ class Watcher:
                     async for event in self._events(request, reply):
                         async for item in self._expand(event):
                             yield item
+                        if "error" in event:  # the stream is blocked, and keeps trying
+                            yield from_problem(event["error"], read_only=True)
                         failures = 0
                         if event.get("reset"):
                             listing_rejected = False

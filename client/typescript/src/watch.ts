@@ -1,6 +1,6 @@
 import { checkBucket, escapeKey, prefixQuery } from "./encoding.js";
 import { decodeKey, Entry, type Key, NO_CONTEXT, Source, type WireEntry, type WireKey } from "./entry.js";
-import { asResult, InvalidArgumentError, type RondoError } from "./errors.js";
+import { asResult, errorOf, InvalidArgumentError, type Problem, RondoError } from "./errors.js";
 import { listEntries } from "./list.js";
 import { queryOf, type WatchOptions } from "./options.js";
 import { networkError } from "./request.js";
@@ -33,6 +33,7 @@ interface WireEvent extends WireEntry {
   reason?: string;
   resume_token?: string;
   more?: boolean;
+  error?: Problem;
 }
 
 /** One run of Client.watch or Client.changes. */
@@ -104,9 +105,17 @@ export class Watcher<T> {
     }
   }
 
-  /** Opens one stream after another. */
+  /** Passes temporary errors to onError. Here, no retry loop catches what that throws. */
   async *#follow(): AsyncGenerator<Item<T>, void> {
-    const { signal, onError } = this.options;
+    for await (const item of this.#reconnect()) {
+      if (item instanceof RondoError) await this.options.onError?.(item);
+      else yield item;
+    }
+  }
+
+  /** Opens one stream after another, and yields their items and temporary errors. */
+  async *#reconnect(): AsyncGenerator<Item<T> | RondoError, void> {
+    const { signal } = this.options;
     for (let failures = 0; ; failures++) {
       let error: RondoError | undefined;
       try {
@@ -124,18 +133,18 @@ export class Watcher<T> {
       } else if (this.#phase === "listing" && error instanceof InvalidArgumentError) {
         // A drop of the bucket between two pages invalidates the cursor. The next stream lists the new
         // bucket, so only a repetition is a failure.
-        if (this.#listingRejected) await onError?.(Object.assign(error, { temporary: true }));
+        if (this.#listingRejected) yield Object.assign(error, { temporary: true });
         this.#listingRejected = true;
       } else if (error) {
         if (!error.temporary) throw error;
-        await onError?.(error);
+        yield error;
       }
       if (!(await waitToRetry(failures, error, { signal }))) return;
     }
   }
 
   /** Opens one stream, and yields its keys until it ends. */
-  async *#stream(): AsyncGenerator<Item<T>> {
+  async *#stream(): AsyncGenerator<Item<T> | RondoError> {
     this.#phase = "connecting";
     const { signal } = this.options;
     const query = `since=${escapeKey(this.#resumeToken)}${prefixQuery(this.prefix)}${queryOf(this.options)}`;
@@ -160,6 +169,7 @@ export class Watcher<T> {
       this.#resumeToken = event.resume_token ?? this.#resumeToken;
       if (event.key) yield new Entry<T>(this.bucket, decodeKey(event.key), event, source);
       if (event.reset || event.resume_token) yield { token: this.#resumeToken, more: event.more ?? false };
+      if (event.error) yield errorOf(event.error); // the stream is blocked, and keeps trying
     }
   }
 
