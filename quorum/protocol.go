@@ -71,7 +71,7 @@ func rejectPatch(value *request.Value) *request.Error {
 	if !value.Patch {
 		return nil
 	}
-	return request.Reject(api.CodeInvalidArgument, `PATCH requires a merge or linearizable bucket, and the first write fixes a bucket's type: create one with PATCH /v1/buckets/NEW {"resolve":"merge"} or, for $min, $max and conditions, {"consistency":"linearizable"}, and bring existing keys along with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW)`)
+	return request.Reject(api.CodeInvalidArgument, `PATCH requires a merge or linearizable bucket, and the first write fixes a bucket's type: create one with PATCH /v1/buckets/NEW {"resolve":"merge"} or, for $min, $max and conditions, {"consistency":"linearizable"}; to bring existing keys along, stop their writers, and use GET /v1/export/OLD and POST /v1/import/NEW (rondo copy OLD NEW)`)
 }
 
 // rejectSiblings rejects a restore of several siblings, for buckets that keep one version per key.

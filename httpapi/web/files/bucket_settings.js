@@ -191,7 +191,7 @@ function settingsForm(view, submit) {
   const { inputs, isNew } = view
   const isLocked = hasKeys(view)
   const lockText = isLocked
-    ? 'This bucket has keys, so n, the group delimiter, and whether it is merged or linearizable cannot change. To change them, create a new bucket, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy).'
+    ? 'This bucket has keys, so n, the group delimiter, and whether it is merged or linearizable cannot change. To change them, create a new bucket, stop the writes, and copy the keys with GET /v1/export/OLD and POST /v1/import/NEW (rondo copy).'
     : 'Once the bucket has contained a key, n, the group delimiter, and whether it is merged or linearizable cannot change.'
   const replicaCounts = ['1', '2', '3', '4', '5', '6', '7'].map((n) => [n, n])
 

@@ -27,8 +27,9 @@ is 1. This includes keys with siblings if NEW stores one version per key (lww,
 merge or linearizable). Resolve the siblings first, or use "rondo export
 --siblings newest" and "rondo import".
 
-To migrate an application: copy while it is running, stop its writes, copy again
-with --overwrite, and switch it to the new bucket.`
+To migrate an application: stop its writes, copy to an empty bucket, and switch
+the application to it. After a trial run, drop NEW and configure it again,
+because it still has the keys that were deleted from OLD since then.`
 
 const copyExamples = `  rondo buckets set carts5 --n 5
   rondo copy carts carts5`
