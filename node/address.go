@@ -91,7 +91,7 @@ func (in *instance) detectOwnAddress(ctx context.Context) (string, error) {
 		}
 	}
 	if lookupErr != nil {
-		in.log.Warn("cannot resolve the seed nodes yet; advertising an address that may be wrong until DNS responds; set --advertise (RONDO_ADVERTISE) to avoid this", "address", host, "reason", lookupErr)
+		in.log.Warn("cannot find a route to the seed nodes yet; advertising an address that may be wrong until there is one; set --advertise (RONDO_ADVERTISE) to avoid this", "address", host, "reason", lookupErr)
 		in.loops.Go(func() { in.recheckOwnAddress(ctx, host) })
 	}
 	return host, nil
@@ -116,7 +116,7 @@ func interfaceAddress() (string, error) {
 	return host, nil
 }
 
-// recheckOwnAddress repeats the detection after DNS was unavailable at startup. If the result
+// recheckOwnAddress repeats the detection after DNS or the network was unavailable at startup. If the result
 // differs from the advertised address, it has the node reopened.
 func (in *instance) recheckOwnAddress(ctx context.Context, announced string) {
 	for sleep(ctx, addressRecheckInterval) {
@@ -136,7 +136,7 @@ const (
 )
 
 // sourceAddress returns the local address of the route to the first routable target, IPv4 before
-// IPv6. If there is none, it returns "", and the error of a DNS lookup if one failed. It sends no
+// IPv6. If there is none, it returns "", and the error of a DNS or route lookup. It sends no
 // packets to the targets.
 func sourceAddress(ctx context.Context, targets []string) (host string, lookupErr error) {
 	dialer := net.Dialer{Deadline: time.Now().Add(dnsTimeout)}
@@ -158,7 +158,7 @@ func sourceAddress(ctx context.Context, targets []string) (host string, lookupEr
 					return ip.String(), nil
 				}
 			}
-			if !numeric && len(faults) == 2 {
+			if len(faults) == 2 {
 				lookupErr = faults[0]
 			}
 		}

@@ -215,3 +215,11 @@ func TestRetriesAddressDetection(t *testing.T) {
 		})
 	}
 }
+
+// The error makes the node repeat the detection. No machine has a route to a link-local address on an
+// interface that does not exist.
+func TestSeedWithoutRouteIsAnError(t *testing.T) {
+	own, err := sourceAddress(t.Context(), []string{"[fe80::1%99999]:7072"})
+	assert.Empty(t, own)
+	assert.Error(t, err)
+}

@@ -80,6 +80,20 @@ func TestUnmountedVolume(t *testing.T) {
 	mustClose(t, s)
 }
 
+func TestFirstStartBesideHiddenFiles(t *testing.T) {
+	dir := t.TempDir()
+	files := []string{".gitkeep", ".DS_Store", ".snapshot/hourly", "lost+found/1"}
+	for _, name := range files {
+		path := filepath.Join(dir, name)
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		require.NoError(t, os.WriteFile(path, nil, 0o600))
+	}
+	mustClose(t, mustOpen(t, Config{Dir: dir}))
+	for _, name := range files {
+		assert.FileExists(t, filepath.Join(dir, name))
+	}
+}
+
 func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 	const id = `"id":"0123456789abcdef0123456789abcdef"`
 	for name, files := range map[string]map[string]string{
@@ -88,7 +102,7 @@ func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 		"no format":        {identityName: `{` + id + `}`},
 		"not JSON":         {identityName: "\x00\x00"},
 		"malformed id":     {identityName: `{"format":3,"id":"ABC"}`},
-		"somebody else's":  {"photo.jpg": "x"},
+		"somebody else's":  {".gitkeep": "", "photo.jpg": "x"},
 		"identity removed": {"db/CURRENT": "MANIFEST-000000\n"},
 	} {
 		t.Run(name, func(t *testing.T) {

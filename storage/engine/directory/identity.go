@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
@@ -164,6 +165,9 @@ func checkEmpty(path string) error {
 		return fmt.Errorf("read data directory: %w", err)
 	}
 	for _, entry := range entries {
+		if strings.HasPrefix(entry.Name(), ".") {
+			continue // such as .gitkeep, .DS_Store or a volume's .snapshot; a node has no hidden files
+		}
 		switch entry.Name() {
 		case lockName, identityName + tempSuffix, "lost+found":
 		default:
