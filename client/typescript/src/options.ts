@@ -126,7 +126,7 @@ export interface PageOptions extends ReadOptions {
 
 export interface WatchOptions extends CallOptions {
   r?: "local" | "quorum" | "each" | "all";
-  /** Is called whenever no node can serve the watch, before it tries again. Throw to end the watch. */
+  /** Is called whenever no node can serve the watch or read its changes, before it tries again. Throw to end the watch. */
   onError?: (error: RondoError) => unknown;
   /** Is called once, when the loop has received all existing keys, even if there are none. */
   onReady?: () => unknown;
