@@ -632,9 +632,7 @@ func (f *replica) BucketSizes(context.Context) map[string]api.BucketSize {
 	sizes := map[string]api.BucketSize{}
 	for key, object := range f.objects {
 		if sum := sizes[key.Bucket]; shown(object).CountValues() > 0 {
-			sizes[key.Bucket] = api.BucketSize{
-				Keys: sum.Keys + 1, Bytes: sum.Bytes + int64(vclock.EncodedSize(object)),
-			}
+			sizes[key.Bucket] = api.BucketSize{Keys: sum.Keys + 1}
 		}
 	}
 	return sizes

@@ -237,10 +237,7 @@ func testSettings(c *client) {
 	for node := range c.nodes {
 		var all api.Buckets
 		require.NoError(c.t, json.Unmarshal(c.at(node, get("/v1/buckets")).Body, &all))
-		// Sampling has a time limit, so a busy node may report 0 bytes. storage.TestBucketSizes has none.
-		got := all.Estimates[unset]
-		assert.Equal(c.t, int64(1), got.Keys, "a bucket with one key")
-		assert.LessOrEqual(c.t, got.Bytes, int64(1000), "a bucket with one key")
+		assert.Equal(c.t, api.BucketSize{Keys: 1}, all.Estimates[unset], "a bucket with one key")
 	}
 	for _, body := range []string{
 		"", "x", "[]", "null", "3", `{"n":0}`, `{"n":8}`, `{"n":-1}`, `{"n":"3"}`, `{"n":3.0}`,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,6 +29,10 @@ const (
 	groupScanInterval   = time.Hour   // between scans
 	firstGroupScan      = time.Minute // until the first scan
 	groupScanCPUDivisor = 20          // a scan uses 1/20 of a core
+
+	// A scan reads evenly spaced objects of a bucket for their sizes: about this many, and at least this far apart.
+	groupSizeSamples  = 256
+	minSampleDistance = 32
 )
 
 // largeGroupScanner periodically counts the keys of key groups, and reports the oversized ones.
@@ -66,38 +71,30 @@ func (g *largeGroupScanner) lastLargeGroups() []api.LargeGroup {
 	return nil
 }
 
-// groupedBucket is a bucket that has enough keys to contain an oversized group.
-type groupedBucket struct {
-	id        string
-	delimiter string
-	keyLimit  int64 // a group with more keys is too large
-	keySize   int64 // average bytes per key
-}
-
 // findLargeGroups returns the groups with more than maxKeys keys or an estimated maxBytes bytes,
-// largest first. It reads only the listing index.
+// largest first.
 func (g *largeGroupScanner) findLargeGroups(ctx context.Context, partitions int, maxKeys, maxBytes int64) ([]api.LargeGroup, error) {
-	var buckets []groupedBucket
-	err := g.store.Listing().BucketSizes(ctx, time.Hour, func(id string, keys, bytes int64) {
-		b := groupedBucket{id: id, delimiter: g.bucket(id).Group, keySize: max(bytes/keys, 1)}
-		b.keyLimit = min(maxKeys, maxBytes/b.keySize)
-		if b.delimiter != "" && keys > b.keyLimit {
-			buckets = append(buckets, b)
-		}
-	})
+	counts, err := g.store.Listing().KeyCounts()
 	if err != nil {
 		return nil, err
 	}
 
 	var found []api.LargeGroup
-	for _, b := range buckets {
+	for _, id := range slices.Sorted(maps.Keys(counts)) {
+		b := &groupedBucket{id: id, delimiter: g.bucket(id).Group, sampleDistance: max(minSampleDistance, counts[id]/groupSizeSamples)}
+		if b.delimiter == "" || counts[id] < minSampleDistance {
+			continue
+		}
 		for partition := range partitions {
 			start := time.Now()
-			groups, err := g.scanPartition(ctx, b, partition)
+			err := g.scanPartition(ctx, b, partition, partitions, func(group api.LargeGroup) {
+				if group.Keys > maxKeys || group.Bytes > maxBytes {
+					found = append(found, group)
+				}
+			})
 			if err != nil {
 				return nil, err
 			}
-			found = append(found, groups...)
 			if err := pacing.Sleep(ctx, (groupScanCPUDivisor-1)*time.Since(start)); err != nil {
 				return nil, err
 			}
@@ -107,28 +104,38 @@ func (g *largeGroupScanner) findLargeGroups(ctx context.Context, partitions int,
 	return found, nil
 }
 
-// scanPartition returns the oversized groups of a bucket in one partition.
-func (g *largeGroupScanner) scanPartition(ctx context.Context, b groupedBucket, partition int) ([]api.LargeGroup, error) {
+// groupedBucket is the state of the scan of one bucket.
+type groupedBucket struct {
+	id             string
+	delimiter      string
+	sampleDistance int64 // in keys
+	scannedKeys    int64
+	objectSize     int64 // of the last sample, which stands for the keys up to the next one
+}
+
+// scanPartition calls yield for the groups of a bucket in one partition.
+func (g *largeGroupScanner) scanPartition(ctx context.Context, b *groupedBucket, partition, partitions int, yield func(api.LargeGroup)) error {
 	// Keys are listed in order, so those of one group are adjacent.
-	var found []api.LargeGroup
-	group := ""
-	keys := int64(0)
-	endGroup := func() {
-		if keys > b.keyLimit {
-			found = append(found, api.LargeGroup{Bucket: ring.BucketName(b.id), Group: api.Key(group), Keys: keys, Bytes: keys * b.keySize})
-		}
-		keys = 0
-	}
+	group := api.LargeGroup{Bucket: ring.BucketName(b.id)}
+	var readErr error
 	err := g.store.Listing().List(b.id, "", []int{partition}, partition, "", func(_ int, name string, state vclock.State) bool {
-		if prefix, _, _ := strings.Cut(name, b.delimiter); prefix != group {
-			endGroup()
-			group = prefix
+		if state != vclock.Live && state != vclock.Mixed {
+			return ctx.Err() == nil
 		}
-		if state == vclock.Live || state == vclock.Mixed {
-			keys++
+		if prefix, _, _ := strings.Cut(name, b.delimiter); api.Key(prefix) != group.Group {
+			yield(group)
+			group = api.LargeGroup{Bucket: group.Bucket, Group: api.Key(prefix)}
 		}
-		return ctx.Err() == nil
+		if b.scannedKeys%b.sampleDistance == 0 {
+			var object []byte
+			object, _, readErr = g.store.Get(ring.NewKey(b.id, name).InPartition(partition, partitions))
+			b.objectSize = int64(len(object))
+		}
+		b.scannedKeys++
+		group.Keys++
+		group.Bytes += b.objectSize
+		return readErr == nil && ctx.Err() == nil
 	})
-	endGroup()
-	return found, err
+	yield(group)
+	return cmp.Or(err, readErr)
 }

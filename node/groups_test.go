@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"reflect"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,11 +27,12 @@ func TestOversizedGroupsAreFound(t *testing.T) {
 		assert.NoError(t, store.Close())
 	})
 	require.NoError(t, store.SetPartitions(partitions))
-	fill := func(bucket, group string, keys, size int, deleted bool) {
+	fill := func(bucket, prefix string, keys, size int, deleted bool) {
 		t.Helper()
+		group, _, _ := strings.Cut(prefix, "/")
 		partition := int(ring.NewKey(bucket, group).Token % partitions)
 		for i := range keys {
-			name := group + "/" + strconv.Itoa(i)
+			name := prefix + "/" + strconv.Itoa(i)
 			_, _, err := store.Update(ring.NewKey(bucket, name).InPartition(partition, partitions),
 				func(old vclock.Object, after uint64) (vclock.Object, error) {
 					next, _ := old.Put(1, old.Clock, vclock.Sibling{
@@ -41,12 +43,13 @@ func TestOversizedGroupsAreFound(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	fill("grouped", "large", 30, 0, false)
-	fill("grouped", "larger", 40, 0, false)
-	fill("grouped", "small", 20, 0, false)
-	fill("grouped", "deleted", 50, 0, true)
-	fill("plain", "large", 50, 0, false)
-	fill("heavy", "few", 10, 1000, false)
+	fill("grouped", "large", 300, 0, false)
+	fill("grouped", "larger", 400, 0, false)
+	fill("grouped", "small", 200, 0, false)
+	fill("grouped", "deleted", 500, 0, true)
+	fill("plain", "large", 500, 0, false)
+	fill("heavy", "few/meta", 100, 0, false) // the first keys by name say nothing about the others
+	fill("heavy", "few/photo", 100, 2000, false)
 	g := &largeGroupScanner{store: store, log: slog.New(slog.DiscardHandler)}
 	g.bucket = func(name string) request.Bucket {
 		if name == "plain" {
@@ -54,10 +57,10 @@ func TestOversizedGroupsAreFound(t *testing.T) {
 		}
 		return request.Bucket{Group: "/"}
 	}
-	found, err := g.findLargeGroups(t.Context(), partitions, 25, 8000)
+	found, err := g.findLargeGroups(t.Context(), partitions, 250, 100_000)
 	for end := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(end); {
 		time.Sleep(time.Millisecond) // the store is still counting its keys after startup
-		found, err = g.findLargeGroups(t.Context(), partitions, 25, 8000)
+		found, err = g.findLargeGroups(t.Context(), partitions, 250, 100_000)
 	}
 	require.NoError(t, err)
 	for i := range found {
@@ -65,9 +68,9 @@ func TestOversizedGroupsAreFound(t *testing.T) {
 		found[i].Bytes = 0
 	}
 	if want := []api.LargeGroup{
-		{Bucket: "grouped", Group: "larger", Keys: 40},
-		{Bucket: "grouped", Group: "large", Keys: 30},
-		{Bucket: "heavy", Group: "few", Keys: 10},
+		{Bucket: "grouped", Group: "larger", Keys: 400},
+		{Bucket: "grouped", Group: "large", Keys: 300},
+		{Bucket: "heavy", Group: "few", Keys: 200},
 	}; !reflect.DeepEqual(found, want) {
 		t.Errorf("got %+v, want %+v", found, want)
 	}

@@ -87,16 +87,19 @@ func (d topologyDataAdapter) StopRisks(node ring.NodeID) []string {
 // DiskSize returns the size of the volume in bytes; 0 = unknown.
 func (d topologyDataAdapter) DiskSize() int64 { return d.store.Stats().TotalBytes }
 
-// BucketSizes returns how much this node holds of each bucket that has keys, by name.
-func (d topologyDataAdapter) BucketSizes(ctx context.Context) (map[string]api.BucketSize, error) {
+// BucketSizes returns how many keys this node holds of each bucket that has any, by name.
+func (d topologyDataAdapter) BucketSizes(context.Context) (map[string]api.BucketSize, error) {
+	counts, err := d.store.Listing().KeyCounts()
+	if err != nil {
+		return nil, err
+	}
 	sizes := map[string]api.BucketSize{}
-	const most = 300 * time.Millisecond // the caller waits for only a second
-	err := d.store.Listing().BucketSizes(ctx, most, func(id string, keys, bytes int64) {
+	for id, keys := range counts {
 		if d.buckets.GenerationState(id) == ring.GenerationCurrent && !ring.IsHiddenBucket(id) {
-			sizes[ring.BucketName(id)] = api.BucketSize{Keys: keys, Bytes: bytes}
+			sizes[ring.BucketName(id)] = api.BucketSize{Keys: keys}
 		}
-	})
-	return sizes, err
+	}
+	return sizes, nil
 }
 
 // bucketSettingsAdapter adapts the agreement on bucket settings to package quorum.

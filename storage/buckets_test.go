@@ -247,34 +247,26 @@ func TestFailedRegroupIsNotForgotten(t *testing.T) {
 	wantConsistent(t, s)
 }
 
-// The store knows how many keys of each bucket have a value, also after a restart, and
-// approximately how large they are.
-func TestBucketSizes(t *testing.T) {
+// The store knows how many keys of each bucket have a value, also after a restart.
+func TestKeyCounts(t *testing.T) {
 	cfg := Config{Dir: t.TempDir()}
 	s := mustOpen(t, cfg)
-	put := func(bucket string, i, size int) {
+	put := func(bucket string, i int) {
 		t.Helper()
-		mustPut(t, s, ring.NewKey(bucket, fmt.Sprint(i)), strings.Repeat("x", size))
+		mustPut(t, s, ring.NewKey(bucket, fmt.Sprint(i)), "x")
 	}
 	check := func(want map[string]int64) {
 		t.Helper()
-		got := map[string]int64{}
-		poll.Until(t, "the bucket sizes", 10*time.Second, time.Millisecond, func() error {
-			clear(got)
-			return s.Listing().BucketSizes(t.Context(), time.Hour, func(bucket string, keys, bytes int64) {
-				got[bucket] = keys
-				size := bytes / keys
-				assert.GreaterOrEqual(t, size, int64(1000), "bytes per key in %s", bucket)
-				assert.LessOrEqual(t, size, int64(1200), "bytes per key in %s", bucket)
-			})
+		var got map[string]int64
+		poll.Until(t, "the key counts", 10*time.Second, time.Millisecond, func() (err error) {
+			got, err = s.Listing().KeyCounts()
+			return err
 		})
-		if !maps.Equal(got, want) {
-			t.Errorf("got %v, want %v", got, want)
-		}
+		assert.Equal(t, want, got)
 	}
 	for i := range 300 {
-		put("a", i, 1000)
-		put("bb", i%7, 1100)
+		put("a", i)
+		put("bb", i%7)
 	}
 	update(t, s, ring.NewKey("a", "1"), vclock.Sibling{Tombstone: true, Time: 1000})
 	check(map[string]int64{"a": 299, "bb": 7})
@@ -283,24 +275,6 @@ func TestBucketSizes(t *testing.T) {
 	defer mustClose(t, s)
 	check(map[string]int64{"a": 299, "bb": 7})
 	update(t, s, ring.NewKey("a", "2"), vclock.Sibling{Tombstone: true, Time: 1000})
-	put("c", 1, 1000)
+	put("c", 1)
 	check(map[string]int64{"a": 298, "bb": 7, "c": 1})
-}
-
-// Bucket sizes are estimated often, so only a few large values are sampled.
-func TestBucketSizesReadLittle(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir()})
-	defer mustClose(t, s)
-	for i := range sampleKeys {
-		mustPut(t, s, ring.NewKey("b", fmt.Sprint(i)), strings.Repeat("x", sampleBytes/2))
-	}
-	samples, done := map[string]*bucketSample{"b": {totalKeys: sampleKeys}}, 0
-	for p := range s.groups.partitions {
-		n, err := s.listing.samplePartition(t.Context(), p, samples, time.Now().Add(time.Minute))
-		done += n
-		require.NoError(t, err)
-	}
-	b := samples["b"]
-	assert.Equal(t, 1, done)
-	assert.Equal(t, int64(2), b.sampledKeys)
 }

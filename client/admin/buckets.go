@@ -12,7 +12,7 @@ import (
 
 const bucketsPath = "/v1/buckets"
 
-// Buckets returns the settings and estimated sizes of all buckets.
+// Buckets returns the settings and estimated key counts of all buckets.
 func Buckets(ctx context.Context, c *client.Client) (*api.Buckets, error) {
 	return get[api.Buckets](ctx, c, bucketsPath)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// BucketSizes estimates how many keys and bytes each bucket has, from what the live members hold.
+// BucketSizes estimates how many keys each bucket has, from what the live members hold.
 // It needs no quorum, so buckets may be missing: see quorum.Coordinator.BucketNames.
 func (m *Manager) BucketSizes(ctx context.Context) map[string]api.BucketSize {
 	v := m.snapshotView()
@@ -26,8 +26,7 @@ func (m *Manager) BucketSizes(ctx context.Context) map[string]api.BucketSize {
 	responses := bucketSizesMethod.CallAll(ctx, m.config.RPC, targets, struct{}{})
 	for _, sizes := range responses {
 		for name, size := range sizes {
-			sum := out[name]
-			out[name] = api.BucketSize{Keys: sum.Keys + size.Keys, Bytes: sum.Bytes + size.Bytes}
+			out[name] = api.BucketSize{Keys: out[name].Keys + size.Keys}
 		}
 	}
 
@@ -37,10 +36,7 @@ func (m *Manager) BucketSizes(ctx context.Context) map[string]api.BucketSize {
 	for name, sum := range out {
 		_, settings := m.config.Buckets.Resolve(name)
 		timesCounted := float64(replicaCount(members, settings.N)*len(responses)) / float64(len(members))
-		out[name] = api.BucketSize{
-			Keys:  max(1, int64(math.Round(float64(sum.Keys)/timesCounted))),
-			Bytes: int64(float64(sum.Bytes) / timesCounted),
-		}
+		out[name] = api.BucketSize{Keys: max(1, int64(math.Round(float64(sum.Keys)/timesCounted)))}
 	}
 	return out
 }

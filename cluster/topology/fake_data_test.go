@@ -69,7 +69,7 @@ func (d data) EstimateGroupSizes(ctx context.Context) ([]GroupSize, error) {
 }
 
 func (d data) BucketSizes(context.Context) (map[string]api.BucketSize, error) {
-	return map[string]api.BucketSize{"b": {Keys: 3, Bytes: 300}}, nil
+	return map[string]api.BucketSize{"b": {Keys: 3}}, nil
 }
 
 func (d data) RecoveringGroups() []ring.ReplicaGroup {

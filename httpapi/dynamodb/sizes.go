@@ -13,11 +13,17 @@ import (
 // maxCountedItems is how many items DescribeTable reads at most. It also stops after maxPageBytes.
 const maxCountedItems = 1000
 
+// itemTotals is the number and the total size of some items.
+type itemTotals struct {
+	Keys  int64
+	Bytes int64
+}
+
 // tableSizes holds the number and the total size of the items in a table, and in each of its indexes.
 type tableSizes struct {
 	taken   time.Time
-	table   api.BucketSize
-	indexes map[string]api.BucketSize // by name
+	table   itemTotals
+	indexes map[string]itemTotals // by name
 }
 
 // measure returns exact sizes for a small table, because object mappers use ItemCount to count items, and
@@ -26,7 +32,7 @@ func (x *operationCall) measure(t *table) *tableSizes {
 	if cached := t.estimatedSizes.Load(); cached != nil && time.Since(cached.taken) <= sizeEstimateAge {
 		return cached
 	}
-	sizes := &tableSizes{taken: time.Now(), indexes: map[string]api.BucketSize{}}
+	sizes := &tableSizes{taken: time.Now(), indexes: map[string]itemTotals{}}
 	complete, err := x.countItems(t, sizes)
 	if complete {
 		return sizes
@@ -82,19 +88,19 @@ func (s *tableSizes) add(t *table, it item.Item) {
 	}
 }
 
-func plusItem(size api.BucketSize, it item.Item) api.BucketSize {
-	return api.BucketSize{Keys: size.Keys + 1, Bytes: size.Bytes + int64(it.Size())}
+func plusItem(size itemTotals, it item.Item) itemTotals {
+	return itemTotals{Keys: size.Keys + 1, Bytes: size.Bytes + int64(it.Size())}
 }
 
 // extrapolate turns the sizes of a sample into those of a table whose bucket has the estimated size.
 func (s *tableSizes) extrapolate(estimate api.BucketSize) {
 	if s.table.Keys == 0 {
-		s.table = estimate
+		s.table.Keys = estimate.Keys
 		return
 	}
 	factor := max(1, float64(estimate.Keys)/float64(s.table.Keys))
-	scale := func(size api.BucketSize) api.BucketSize {
-		return api.BucketSize{Keys: int64(math.Round(factor * float64(size.Keys))), Bytes: int64(factor * float64(size.Bytes))}
+	scale := func(size itemTotals) itemTotals {
+		return itemTotals{Keys: int64(math.Round(factor * float64(size.Keys))), Bytes: int64(factor * float64(size.Bytes))}
 	}
 	s.table = scale(s.table)
 	for name, size := range s.indexes {

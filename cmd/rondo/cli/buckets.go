@@ -31,7 +31,7 @@ const bucketsExamples = `  rondo buckets
   rondo buckets drop sessions`
 
 const bucketListHelp = `List the buckets that have keys or settings, with their settings and their
-approximate key count and size.`
+approximate key count.`
 
 const bucketListExamples = `  rondo buckets list -o json`
 
@@ -69,7 +69,7 @@ func newBucketsCommand(s *shell.Session) *cobra.Command {
 	return cmd
 }
 
-// bucketTable formats the settings of buckets, and their estimated sizes unless sizes is nil. The
+// bucketTable formats the settings of buckets, and their key counts unless sizes is nil. The
 // columns for rarely used settings appear only if some bucket uses them.
 func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize) string {
 	anyIndexed := false
@@ -85,7 +85,7 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 
 	header := []any{"BUCKET"}
 	if sizes != nil {
-		header = append(header, "KEYS", "SIZE")
+		header = append(header, "KEYS")
 	}
 	header = append(header, "N", "R", "W", "DW", "SLOPPY", "RESOLVE", "TTL", "GROUP")
 	if anyLinearizable {
@@ -110,9 +110,9 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 
 		row := []any{name}
 		if size, ok := sizes[name]; ok {
-			row = append(row, "~"+shell.FormatCount(size.Keys), "~"+shell.Bytes(size.Bytes))
+			row = append(row, "~"+shell.FormatCount(size.Keys))
 		} else if sizes != nil {
-			row = append(row, 0, 0)
+			row = append(row, 0)
 		}
 		row = append(row, bucket.N, bucket.R, bucket.W, bucket.DW, bucket.Sloppy, bucket.Resolve, bucket.TTL, bucket.Group)
 		if anyLinearizable {

@@ -88,7 +88,7 @@ func TestCopy(t *testing.T) {
 	require.Len(t, ends.Values, 1)
 	assert.LessOrEqual(t, time.Until(ends.Values[0].Expires), time.Hour)
 
-	run(shell.ExitOK, "old     ~1,203  ~", "buckets")
+	run(shell.ExitOK, "old     ~1,203  3", "buckets")
 	_, err = c.Delete(ctx, "new", "k1")
 	require.NoError(t, err)
 	put("old", "k2", "later", client.Options{})

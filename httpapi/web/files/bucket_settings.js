@@ -14,7 +14,7 @@ import {
 } from './buckets.js'
 import { confirmed } from './confirm.js'
 import { h, redraw } from './dom.js'
-import { bytes, list, plural } from './format.js'
+import { list, plural } from './format.js'
 import {
   button,
   field,
@@ -447,7 +447,7 @@ function reset(view) {
 function drop(view) {
   return runChange(view, async () => {
     const { bucket, size } = view
-    const estimate = size ? ` (about ${plural(size.keys, 'key')}, ${bytes(size.bytes)})` : ''
+    const estimate = size ? ` (about ${plural(size.keys, 'key')})` : ''
     const detail = `This permanently deletes all its keys${estimate}, its indexes and its settings. Only a backup can bring them back.`
     const question = `Drop ${bucket}?`
     if (!(await confirmed({ question, detail, action: 'Drop', mustType: bucket }))) return

@@ -9,7 +9,7 @@
 import { newBucketPage, settingsPage } from './bucket_settings.js'
 import { bucketTags, loadBuckets } from './buckets.js'
 import { h } from './dom.js'
-import { bytes, count, list } from './format.js'
+import { count, list } from './format.js'
 import { loadView, messageBar } from './forms.js'
 import { keyPage, newKeyPage } from './key_page.js'
 import { keyTablePage, listingPath } from './key_table.js'
@@ -99,14 +99,13 @@ const columns = [
   { title: 'Bucket' },
   { title: 'Type', class: 'fill-width' },
   { title: 'Keys', class: 'number' },
-  { title: 'Size', class: 'number wide' },
   { title: 'Settings', class: 'wide', isHidden: true },
 ]
 
 function bucketList(view) {
   return nameTable(view, {
     noun: 'bucket',
-    caption: 'Buckets, with estimated sizes',
+    caption: 'Buckets, with estimated key counts',
     columns,
     items: view.buckets,
     row: bucketRow,
@@ -123,7 +122,6 @@ function bucketRow({ name, settings, size }) {
     h('th', { scope: 'row', class: 'name-cell' }, h('a', { href: bucketHash(name) }, name)),
     h('td', { class: 'fill-width' }, bucketTags(settings)),
     h('td', { class: 'number' }, size ? `≈ ${count(size.keys)}` : '–'),
-    h('td', { class: 'number wide' }, size ? `≈ ${bytes(size.bytes)}` : '–'),
     h('td', { class: 'wide soft' }, settingsLink),
   )
 }
