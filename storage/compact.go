@@ -71,6 +71,15 @@ func (d *DiskSpace) runReclaimLoop() {
 	}
 }
 
+// SizeOf makes Close wait, because goleveldb's SizeOf can panic if the database closes meanwhile.
+func (d *database) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
+	if !d.refs.acquire() {
+		return nil, ErrClosed
+	}
+	defer d.refs.release()
+	return d.DB.SizeOf(ranges)
+}
+
 // hasHeavyWrites reports whether a manual compaction would be wasteful, given the journal offset of one
 // reclaimInterval ago. It rewrites all of levels 0 and 1, and again for each memtable that fills meanwhile.
 func (d *database) hasHeavyWrites(offset int64) bool {
