@@ -184,6 +184,7 @@ func (s *simulation) run(line string) (out string, err error) {
 			return "", err
 		}
 		time.Sleep(d)
+		s.withClusterLocked(func() {}) // orders the caller's reads of the hosts after the faults that have ended
 		return "", nil
 	case "finish":
 		return s.verdict()
