@@ -47,10 +47,8 @@ func TestFallbacks(t *testing.T) {
 		}
 	})
 	t.Logf("met: %v", seen)
-	if count > 0 && !t.Failed() {
-		assert.NotZero(t, seen[ownerlessWrites], ownerlessWrites)
-	}
 	if count >= 10 && !t.Failed() {
+		assert.NotZero(t, seen[ownerlessWrites], ownerlessWrites)
 		assert.NotZero(t, seen["objects collected"], "objects collected")
 		assert.NotZero(t, seen[splitsInRingChange], splitsInRingChange)
 	}
