@@ -47,6 +47,7 @@ type Receipt struct {
 	Agreed   bool `json:"agreed"`   // reads: all of them had the same versions
 	Repaired int  `json:"repaired"` // reads: replicas repaired before the response
 	// Lost is set on a read if a version in the request's context no longer exists on any node.
+	// After the next garbage collection, such a version looks deleted, and is no longer reported.
 	Lost bool `json:"lost,omitempty"`
 	// Fallbacks is how many of Acked or Replied are fallback replicas (sloppy quorum). If it is all of
 	// them, no owner has confirmed the write, or taken part in the read.

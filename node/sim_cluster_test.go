@@ -63,7 +63,8 @@ type simulation struct {
 
 	clocks      clockLog
 	load        *verify.Verifier
-	loaded      time.Time // when the load started
+	loaded      time.Time   // when the load started
+	dataLosses  []time.Time // see recordDataLoss
 	loading     sync.WaitGroup
 	stopLoad    context.CancelFunc
 	loadErr     error
@@ -419,6 +420,7 @@ func (s *simulation) restore(h *simHost, how string) error {
 	}[how == "rollback"])
 	h.disk.Detach()
 	h.disk = h.saved.disk.Clone()
+	s.recordDataLoss()
 	path := filepath.Join(h.dir, identityFile)
 	was, err := os.Stat(h.saved.identity)
 	if err != nil {
@@ -656,6 +658,7 @@ func (s *simulation) loseUnsyncedData(h *simHost, residue memdisk.Residue) {
 		h.disk = old.Clone() // unsynced data stays unsynced
 	} else {
 		h.disk = old.Crash(residue, s.random)
+		s.recordDataLoss()
 	}
 	s.closeCrashedNode(h)
 }
@@ -886,7 +889,29 @@ func (s *simulation) finish() (*verify.Result, error) {
 	if s.clocks.hadFault || len(s.fenced) > 0 {
 		result.Report = check.History(result.History)
 	}
+	for _, violation := range result.Report.PossibleLosses {
+		if !s.mayHaveLostDataDuring(violation.Ops) {
+			result.Report.Violations = append(result.Report.Violations, violation)
+		}
+	}
 	return result, nil
+}
+
+// recordDataLoss records that a disk loses data now. The caller holds s.busy.
+func (s *simulation) recordDataLoss() { s.dataLosses = append(s.dataLosses, time.Now()) }
+
+// mayHaveLostDataDuring reports whether a replica may have disappeared during some operations, which are in
+// order of invocation. The time at which a member was removed is not recorded.
+func (s *simulation) mayHaveLostDataDuring(ops []check.Op) bool {
+	isDuring := func(loss time.Time) bool {
+		at := int64(loss.Sub(s.loaded))
+		return ops[0].Invoke <= at && at <= ops[len(ops)-1].Return
+	}
+	knowsFormerMember := func(h *simHost) bool {
+		layout := layoutOf(h)
+		return layout != nil && layout.Departures() > 0
+	}
+	return slices.ContainsFunc(s.dataLosses, isDuring) || slices.ContainsFunc(s.hosts, knowsFormerMember)
 }
 
 // close stops everything; the bubble is empty afterwards.

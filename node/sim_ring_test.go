@@ -87,6 +87,7 @@ func (s *simulation) wipeHost(h *simHost) {
 	if h.dir == "" {
 		return
 	}
+	s.recordDataLoss()
 	h.formerIDs = append(h.formerIDs, h.id)
 	h.id, h.disk, h.dir, h.saved, h.joinless = "", memdisk.New(), "", nil, false
 }

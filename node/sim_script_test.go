@@ -459,6 +459,7 @@ func (s *simulation) oneHost(name string, h *simHost, lasts time.Duration) error
 			s.after(lasts, func() error { return s.boot(h) })
 		}
 		h.disk = memdisk.New()
+		s.recordDataLoss()
 	case "snapshot":
 		return s.snapshot(h)
 	case "restore", "rollback", "rsync":
@@ -574,6 +575,7 @@ func (s *simulation) rot(args []string) (string, error) {
 	if !ok {
 		return "there is no " + what, nil
 	}
+	s.recordDataLoss()
 	s.logEvent("%s: bit %d of %v is flipped", h.name, bit, fd)
 	return "a bit of a " + what, nil
 }

@@ -88,6 +88,10 @@ type Report struct {
 	Transactions int // successful operations with several steps, other than final reads
 	Undecided    int // keys whose linearizability check exceeded the step limit
 	Violations   []Violation
+
+	// PossibleLosses are violations of Session unless a disk has lost data, which a history does not record.
+	// In each, a read lacks an unacknowledged version that only weak reads have returned, and none since.
+	PossibleLosses []Violation
 }
 
 // String returns the report on one line, followed by the violations.
@@ -225,12 +229,16 @@ func (h *keyHistory) addWrite(i int) {
 
 // addViolation reports a violation, with the operations at these indexes as evidence.
 func (h *keyHistory) addViolation(rule Rule, detail string, evidence ...int) {
+	h.report.Violations = append(h.report.Violations, h.newViolation(rule, detail, evidence...))
+}
+
+func (h *keyHistory) newViolation(rule Rule, detail string, evidence ...int) Violation {
 	slices.Sort(evidence)
 	v := Violation{Rule: rule, Key: h.key, Detail: detail}
 	for _, i := range slices.Compact(evidence) {
 		v.Ops = append(v.Ops, h.ops[i])
 	}
-	h.report.Violations = append(h.report.Violations, v)
+	return v
 }
 
 // writeName returns the name of a write for messages.

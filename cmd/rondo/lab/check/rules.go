@@ -94,20 +94,45 @@ func (h *keyHistory) checkContext(op, source int) {
 		h.addViolation(Malformed, "it sent a context that no response had returned", op)
 		return
 	}
-	if n, missing := h.covers[source].lower.firstNotIn(h.covers[op].upper); missing {
-		h.addViolation(Session, fmt.Sprintf("the read does not include %s, which its context covers", h.writeName(n)), source, op, h.writes[n])
-	}
+	h.checkIncludesSeen(op, h.covers[source].lower, func(n int) Violation {
+		return h.newViolation(Session, fmt.Sprintf("the read does not include %s, which its context covers", h.writeName(n)), source, op, h.writes[n])
+	})
 }
 
 // checkSession checks that a read includes everything that its session has read and written.
 func (h *keyHistory) checkSession(op int, past writeSet) {
-	n, missing := past.firstNotIn(h.covers[op].upper)
-	if !missing {
-		return
-	}
 	name := h.ops[op].Session
-	earlier := h.firstOpCovering(n, func(i int) bool { return h.ops[i].Session == name && i != op })
-	h.addViolation(Session, fmt.Sprintf("session %s has known %s before, and this read does not include it", name, h.writeName(n)), append(earlier, op, h.writes[n])...)
+	h.checkIncludesSeen(op, past, func(n int) Violation {
+		earlier := h.firstOpCovering(n, func(i int) bool { return h.ops[i].Session == name && i != op })
+		return h.newViolation(Session, fmt.Sprintf("session %s has known %s before, and this read does not include it", name, h.writeName(n)), append(earlier, op, h.writes[n])...)
+	})
+}
+
+// checkIncludesSeen checks that a read includes the writes that its client has seen, unless they may be lost.
+func (h *keyHistory) checkIncludesSeen(op int, seen writeSet, describe func(n int) Violation) {
+	missing := seen.clone()
+	missing.subtract(h.covers[op].upper)
+	for n := range missing.all() {
+		if !h.mayBeLostFor(op, n) {
+			h.report.Violations = append(h.report.Violations, describe(n))
+			return
+		}
+		h.report.PossibleLosses = append(h.report.PossibleLosses, describe(n))
+	}
+}
+
+// mayBeLostFor reports whether the version of write n may have been lost with all its replicas before a
+// read. The history must show neither that a quorum has stored it, nor that it has outlasted the read.
+func (h *keyHistory) mayBeLostFor(op, n int) bool {
+	write := h.ops[h.writes[n]]
+	if write.Kind != Put || write.Outcome != Unknown {
+		return false
+	}
+	return !slices.ContainsFunc(h.ops, func(o Op) bool {
+		isMajorityRead := o.Kind == Read && o.Strict && !o.Minority // which repairs what it returns
+		isLater := o.Invoke >= h.ops[op].Return
+		return (isMajorityRead || isLater) && slices.Contains(o.Values, write.Value)
+	})
 }
 
 // firstOpCovering returns the first operation that satisfies from and whose response covers write n.

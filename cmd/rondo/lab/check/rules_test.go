@@ -245,3 +245,25 @@ func add(at int64, client, element, in, out string) Op {
 func show(at int64, out string, values, elements []string) Op {
 	return with(get(at, "r", out, values...), func(o *Op) { o.Elements = elements })
 }
+
+func TestContextOfALostVersion(t *testing.T) {
+	weakRead := func(at int64, context string, values ...string) Op {
+		return with(get(at, "a", context, values...), func(o *Op) { o.Strict = false })
+	}
+	acknowledged := put(0, "w", "x", EmptyContext, "1")
+	unacknowledged := unknown(acknowledged)
+	seen := weakRead(20, "1", "x")
+	missed := with(weakRead(40, ""), func(o *Op) { o.ContextIn = "1" })
+
+	excused := History([]Op{unacknowledged, seen, missed})
+	assert.Empty(t, excused.Violations)
+	assert.Len(t, excused.PossibleLosses, 1)
+
+	for name, history := range map[string][]Op{
+		"acknowledged":      {acknowledged, seen, missed},
+		"read at quorum":    {unacknowledged, get(10, "b", "1", "x"), seen, missed},
+		"returned later on": {unacknowledged, seen, missed, weakRead(60, "1", "x")},
+	} {
+		assert.Equal(t, []Rule{Session}, rules(History(history)), name)
+	}
+}
