@@ -32,6 +32,10 @@ func TestChanges(t *testing.T) {
 			responses: []string{deleted, deleted + token},
 			want:      "since=S since=S 2/T/true since=T error",
 		},
+		"blocked stream": {
+			responses: []string{deleted + `{"resume_token":"B","more":true,"error":{"status":503}}` + "\n" + token},
+			want:      "since=S 1/B/true error 0/T/true since=T error",
+		},
 		"many changes": {
 			responses: []string{strings.Repeat(deleted, maxPageChanges+1) + token},
 			want:      "since=S 5000/S/true 1/T/true since=T error",

@@ -30,6 +30,18 @@ class ChangesTest(ScriptedTest):
         self.assertEqual(self.follow(), [(1, "M"), (1, "T")])
         self.assertEqual(self.parameters("since"), ["S", "M"])
 
+    def test_blocked_stream_reports_its_error(self) -> None:
+        blocked = '{"resume_token":"B","more":true,"error":{"status":503,"code":"overloaded"}}'
+        self.script(stream(blocked, TOKEN))
+        seen: list[object] = []
+        for page in self.db.changes(
+            "b", since="S", on_reset=seen.append, on_error=lambda error: seen.append(error.code)
+        ):
+            seen.append(page.token)
+            if not page.more:
+                break
+        self.assertEqual(seen, ["B", "overloaded", "T"])
+
     def test_local_lists_all_regions(self) -> None:
         self.script(stream(RESET), stream('{"keys":[]}'))
         for page in self.db.changes("b", r="local", on_reset=mock.Mock()):

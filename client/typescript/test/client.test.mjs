@@ -768,6 +768,21 @@ virtual("changes resumes from the last token", async () => {
   assert.deepEqual(requests.map(({ url }) => url.searchParams.get("since")), ["S", "M"]);
 });
 
+virtual("a blocked stream reports its error, and ends if onError throws", async () => {
+  const blocked = (token) => ({ resume_token: token, more: true, error: { status: 503, code: "overloaded", detail: token } });
+  const { db } = scripted([eventLines(blocked("A"), blocked("B"))]);
+  const seen = [];
+  const onError = (error) => {
+    seen.push(error.code);
+    if (seen.includes("B")) throw error;
+  };
+  const follow = async () => {
+    for await (const page of db.changes("b", "", { since: "S", onReset: () => {}, onError })) seen.push(page.token);
+  };
+  await assert.rejects(follow, { code: "overloaded" });
+  assert.deepEqual(seen, ["A", "overloaded", "B", "overloaded"]);
+});
+
 virtual("a full page of changes has the previous token", async () => {
   const { db } = scripted([eventLines(entry("a", "x".repeat(16 << 20)), ...Array(5001).fill(entry("a")), { resume_token: "T" })]);
   assert.deepEqual(await followChanges(db), ["1/S", "5000/S", "1/T"]);
