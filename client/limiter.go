@@ -53,6 +53,7 @@ type limiter struct {
 	freshUploads     list.List
 	lastUploadServed time.Time // like lastServed, for the uploads that wait
 	hasUploadFailed  bool      // the last one that ended was not served
+	isFreshTurn      bool      // the last upload that got a slot was from startedUploads
 
 	maxBytes  float64 // limit of bytes; a float, because MaxInFlight may be math.MaxInt
 	bytes     int     // of the uploads in flight
@@ -201,7 +202,8 @@ func (l *limiter) grantLocked() {
 	for l.free > 0 {
 		queue := firstNonEmpty(&l.started, &l.fresh)
 		if l.nextUploadFitsLocked() && (queue.Len() == 0 || !l.wasUpload) {
-			queue = firstNonEmpty(&l.startedUploads, &l.freshUploads)
+			queue = l.uploadQueueLocked()
+			l.isFreshTurn = queue == &l.startedUploads
 		}
 		if queue.Len() == 0 {
 			return
@@ -216,15 +218,24 @@ func (l *limiter) grantLocked() {
 
 // nextUploadFitsLocked reports whether an upload waits only for a slot. One that exceeds the limit runs alone.
 func (l *limiter) nextUploadFitsLocked() bool {
-	next := firstNonEmpty(&l.startedUploads, &l.freshUploads).Front()
+	next := l.uploadQueueLocked().Front()
 	return next != nil && (l.bytes == 0 || float64(l.bytes+next.Value.(*waiter).bytes) <= l.maxBytes)
 }
 
-func firstNonEmpty(started, fresh *list.List) *list.List {
-	if started.Len() > 0 {
-		return started
+// uploadQueueLocked returns the queue of the next upload. The two take turns, because updates in a loop
+// can keep startedUploads from ever emptying.
+func (l *limiter) uploadQueueLocked() *list.List {
+	if l.isFreshTurn {
+		return firstNonEmpty(&l.freshUploads, &l.startedUploads)
 	}
-	return fresh
+	return firstNonEmpty(&l.startedUploads, &l.freshUploads)
+}
+
+func firstNonEmpty(first, second *list.List) *list.List {
+	if first.Len() > 0 {
+		return first
+	}
+	return second
 }
 
 // slot is an acquired slot of a limiter, which its request gives up while it waits after overload.

@@ -321,18 +321,37 @@ func occupy(t *testing.T, l *limiter, c *call, bytes int, d time.Duration) {
 	synctest.Wait()
 }
 
-func TestStartedUploadGoesFirstAndKeepsItsTime(t *testing.T) {
+func TestStartedUploadOvertakesABurstAndKeepsItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &newLimiters(64).requests
 		update := defaultCall(true)
 		time.Sleep(5 * time.Second)
-		for _, hasStarted := range []bool{false, false, true} {
+		for _, hasStarted := range []bool{false, false, false, false, true} {
 			occupy(t, l, defaultCall(hasStarted), 8<<20, 8*time.Second)
 		}
 		began := time.Now()
 		require.NoError(t, l.acquire(t.Context(), update, 8<<20))
-		assert.Equal(t, 16*time.Second, time.Since(began))
+		assert.Equal(t, 24*time.Second, time.Since(began))
 		assert.Equal(t, 10*time.Second, time.Until(update.deadline), "with more, conflicts would never end")
+	})
+}
+
+func TestLoopingUpdatesDoNotStarveAFreshUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &newLimiters(64).requests
+		ctx, cancel := context.WithTimeout(t.Context(), 10*defaultTimeout)
+		defer cancel()
+		for range 32 {
+			go func() {
+				for l.acquire(ctx, defaultCall(true), 1<<20) == nil && sleep(ctx, time.Second) {
+					l.release(1<<20, nil)
+				}
+			}()
+		}
+		synctest.Wait()
+		began := time.Now()
+		assert.NoError(t, l.acquire(ctx, defaultCall(false), 8<<20))
+		assert.Equal(t, time.Second, time.Since(began))
 	})
 }
 

@@ -58,6 +58,7 @@ class Limiter:
         self._fresh_uploads: OrderedDict[Event, int] = OrderedDict()
         self._last_upload_served = -math.inf  # like _last_served, for the uploads that wait
         self._has_upload_failed = False  # the last one that ended was not served
+        self._is_fresh_turn = False  # the last upload that got a slot was from _started_uploads
         self._max_bytes = max(slots * _BYTES_PER_SLOT, 10 << 20)
         self._bytes = 0  # of the uploads in flight
         self._was_upload = False  # the last waiter that got a slot
@@ -135,7 +136,8 @@ class Limiter:
         while self._free > 0:
             queue = self._started or self._fresh
             if self._next_upload_fits() and not (queue and self._was_upload):
-                queue = self._started_uploads or self._fresh_uploads
+                queue = self._upload_queue()
+                self._is_fresh_turn = queue is self._started_uploads
             if not queue:
                 return
             granted, size = queue.popitem(last=False)
@@ -144,8 +146,14 @@ class Limiter:
             self._was_upload = size > 0
             granted.set()
 
+    def _upload_queue(self) -> OrderedDict[Event, int]:
+        """The two take turns: updates in a loop can keep _started_uploads from ever emptying."""
+        if self._is_fresh_turn:
+            return self._fresh_uploads or self._started_uploads
+        return self._started_uploads or self._fresh_uploads
+
     def _next_upload_fits(self) -> bool:
-        size = next(iter((self._started_uploads or self._fresh_uploads).values()), 0)
+        size = next(iter(self._upload_queue().values()), 0)
         return size > 0 and (self._bytes == 0 or self._bytes + size <= self._max_bytes)
 
 

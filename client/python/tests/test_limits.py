@@ -184,7 +184,7 @@ class UploadTest(unittest.IsolatedAsyncioTestCase):
         self.enterContext(mock.patch("rondodb._limiter.time", mock.Mock(monotonic=now)))
         return now
 
-    async def test_started_upload_goes_first_and_keeps_its_time(self) -> None:
+    async def test_started_upload_overtakes_a_burst_and_keeps_its_time(self) -> None:
         now = self.stop_clock()
         limiter = Limiter(AsyncioRuntime(), 64)
         update = Call(10, has_default_limit=True, has_started=True)
@@ -196,6 +196,19 @@ class UploadTest(unittest.IsolatedAsyncioTestCase):
         await self.settle()
         self.assertIsInstance(started.result(), Slot)
         self.assertEqual(update.deadline, 18)  # with more, conflicts would never end
+
+    async def test_started_and_fresh_uploads_take_turns(self) -> None:
+        self.stop_clock()
+        limiter = Limiter(AsyncioRuntime(), 64)
+        order = []
+
+        async def upload(name: str) -> None:
+            with await limiter.acquire(Call(3600, has_started=name == "update"), 8 * MIB):
+                order.append(name)
+                await self.settle()
+
+        await asyncio.gather(*map(upload, ["update"] * 3 + ["put"] * 3))
+        self.assertEqual(order, ["update", "put"] * 3)
 
     async def test_small_calls_extend_only_uploads_that_wait_for_a_slot(self) -> None:
         for size, deadline in (1, 25), (8, 15):

@@ -56,6 +56,7 @@ export class Limiter {
   readonly #freshUploads = new Set<Waiter>();
   #lastUploadServed = -Infinity; // like #lastServed, for the uploads that wait
   #hasUploadFailed = false; // the last one that ended was not served
+  #isFreshTurn = false; // the last upload that got a slot was from #startedUploads
   readonly #maxBytes: number;
   #bytes = 0; // of the uploads in flight
   #wasUpload = false; // the last waiter that got a slot
@@ -170,12 +171,16 @@ export class Limiter {
       this.#free--;
       this.#bytes += next.bytes;
       this.#wasUpload = next.bytes > 0;
+      if (next === upload) this.#isFreshTurn = this.#startedUploads.has(next);
       next.grant();
     }
   }
 
   #nextUploadIfItFits(): Waiter | undefined {
-    const [next] = this.#startedUploads.size > 0 ? this.#startedUploads : this.#freshUploads;
+    // The two queues take turns, because updates in a loop can keep #startedUploads from ever emptying.
+    const [started] = this.#startedUploads;
+    const [fresh] = this.#freshUploads;
+    const next = this.#isFreshTurn ? (fresh ?? started) : (started ?? fresh);
     return next && (this.#bytes === 0 || this.#bytes + next.bytes <= this.#maxBytes) ? next : undefined;
   }
 }

@@ -597,12 +597,19 @@ virtual("an aborted upload makes way for the next", async () => {
   assert.equal(seconds(), 1.5);
 });
 
-virtual("a started upload goes first and keeps its time", async () => {
+virtual("a started upload overtakes a burst and keeps its time", async () => {
   const limiter = new Limiter(64);
-  const calls = [undefined, undefined, 0, 0].map((started) => ({ until: 10_000, hasDefaultLimit: true, started }));
+  const calls = [undefined, undefined, undefined, 0, 0].map((started) => ({ until: 10_000, hasDefaultLimit: true, started }));
   const ends = calls.map((call) => limiter.run(call, () => sleep(8000).then(seconds), mebibytes(8)));
-  assert.deepEqual(await Promise.all(ends), [8, 32, 16, 24]);
-  assert.equal(calls[3].until, 26_000, "with more, conflicts would never end");
+  assert.deepEqual(await Promise.all(ends), [8, 24, 40, 16, 32]);
+  assert.equal(calls[4].until, 34_000, "with more, conflicts would never end");
+});
+
+virtual("started and fresh uploads take turns", async () => {
+  const limiter = new Limiter(64);
+  const calls = [0, 0, 0, undefined, undefined, undefined].map((started) => ({ until: 60_000, started }));
+  const ends = calls.map((call) => limiter.run(call, () => sleep(1000).then(seconds), mebibytes(8)));
+  assert.deepEqual(await Promise.all(ends), [1, 3, 5, 2, 4, 6]);
 });
 
 for (const [size, until] of [[1, 25_000], [8, 15_000]]) {
