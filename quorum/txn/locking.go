@@ -38,11 +38,9 @@ const (
 	// for it. maxKeysInFlight bounds the total.
 	maxUnreservedValue = 64 << 10
 
-	// lockCopies is how often a locked value is charged. Like a written one, it is also stored and sent to two replicas.
-	lockCopies = 4
-
-	// maxLockMemory limits that charge, because the locks that this node leads need the same budget again.
-	maxLockMemory = 3 * api.MaxTxnReadBytes / 2
+	// maxLockedBytes limits the larger values that this node's transactions lock at a time. Each is copied for
+	// every replica, by its lock and again by its release, so more would exhaust the memory of the leaders.
+	maxLockedBytes = api.MaxTxnReadBytes
 )
 
 // runWithLocks waits behind this node's other transactions on the same keys, and then makes attempts.
@@ -254,9 +252,36 @@ func (r *lockRound) reserveMeasured(ctx context.Context) {
 		return
 	}
 	until := earlier(budget.WaitDeadline(ctx), r.waitUntil)
-	bytes := min(lockCopies*r.totalSize(), maxLockMemory)
-	if !r.t.request.Memory.Grow(ctx, until, r.t.baseMemory+int64(bytes)) {
+	bytes := int64(r.totalSize())
+	if err := r.t.reserveLockedBytes(ctx, until, bytes); err != nil {
+		r.failure = request.LimitError(err)
+		return
+	}
+	if !r.t.request.Memory.Grow(ctx, until, r.t.baseMemory+bytes) {
 		r.failure = request.MemoryError()
+	}
+}
+
+// reserveLockedBytes waits for a part of maxLockedBytes. The transaction keeps it until its last cleanup has
+// ended, because the releases outlast the request.
+func (t *transaction) reserveLockedBytes(ctx context.Context, until time.Time, bytes int64) error {
+	if bytes <= t.lockedBytes { // from an earlier attempt
+		return nil
+	}
+	t.releaseLockedBytes() // transactions that waited for more could otherwise block each other
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	if err := t.m.lockedBytes.Acquire(ctx, t.user, bytes); err != nil {
+		return err
+	}
+	t.lockedBytes = bytes
+	return nil
+}
+
+func (t *transaction) releaseLockedBytes() {
+	if t.lockedBytes > 0 {
+		t.m.lockedBytes.Release(t.lockedBytes)
+		t.lockedBytes = 0
 	}
 }
 

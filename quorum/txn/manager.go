@@ -76,6 +76,7 @@ type Manager struct {
 	config        Config
 	registers     Registers
 	keysInFlight  *budget.Limit
+	lockedBytes   *budget.Queue // see maxLockedBytes
 	startQueues   startQueues
 	freeSlots     freeSlots
 	hangUps       hangUps
@@ -119,6 +120,7 @@ func New(config Config) *Manager {
 		config:       config,
 		registers:    config.Registers,
 		keysInFlight: budget.NewDividedLimit("txn_keys", maxKeysInFlight),
+		lockedBytes:  budget.NewQueue("txn_value_memory", maxLockedBytes),
 		startQueues:  startQueues{byKey: map[ring.Key][]*queuePlace{}},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -142,7 +144,7 @@ func (m *Manager) Stats() Stats {
 }
 
 // Limits returns the limits on concurrent transactions, for metrics.
-func (m *Manager) Limits() []budget.Metered { return []budget.Metered{m.keysInFlight} }
+func (m *Manager) Limits() []budget.Metered { return []budget.Metered{m.keysInFlight, m.lockedBytes} }
 
 func (m *Manager) updateStats(update func(*Stats)) {
 	m.mu.Lock()
@@ -252,6 +254,7 @@ func (t *transaction) startCleanup(work func(ctx context.Context)) {
 func (t *transaction) dropReference() {
 	if t.references.Add(-1) == 0 {
 		t.m.keysInFlight.Release(t.user, len(t.keys))
+		t.releaseLockedBytes()
 	}
 }
 
