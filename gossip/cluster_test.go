@@ -106,6 +106,8 @@ type cluster struct {
 	latency time.Duration // of a call between processes
 	// pushed layouts do not arrive: only gossip and fetching spread them
 	untold atomic.Bool
+	// fetched layouts arrive in the format of a later release
+	futureFormat atomic.Bool
 
 	mu    sync.Mutex
 	hosts map[string]*host // running, by IP
@@ -218,7 +220,11 @@ func (h *host) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, _ p
 	if isLayoutPush && h.c.untold.Load() {
 		return nil, errors.New("lost")
 	}
-	return answers.layouts.config.RPC.Serve(ctx, h.conf.Self, ringVersion, payload)
+	response, err := answers.layouts.config.RPC.Serve(ctx, h.conf.Self, ringVersion, payload)
+	if rpc.IDOf(payload) == rpc.SyncLayout && len(response) > 0 && h.c.futureFormat.Load() {
+		response[0]++
+	}
+	return response, err
 }
 
 // end closes whatever runs, and lets memberlist's own goroutines go.

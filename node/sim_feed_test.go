@@ -411,3 +411,74 @@ func TestFeedIsResetAfterAnAcceptedLoss(t *testing.T) {
 		c.wantReset("n1", api.ResetChangesLost)
 	})
 }
+
+// follow keeps a stream open in the background. The result waits for its end, and returns its lines.
+func (c *feedConsumer) follow(node, wait string) func() string {
+	body := make(chan string, 1)
+	go func() { body <- c.a.call(node, http.MethodGet, "watch/b?wait="+wait+"&since="+c.token, "").Body }()
+	return func() string { return <-body }
+}
+
+func TestIdleFeedsSurviveScalingDown(t *testing.T) {
+	withFeed(t, "cluster 5", keepChanges, func(t *testing.T, a *apiTest, c *feedConsumer) {
+		var streams []func() string
+		for range 5 { // with their heartbeats at different times
+			streams = append(streams, c.follow("n1", "50s"))
+			time.Sleep(2 * time.Second)
+		}
+		a.do("must remove n4 n5", "settled n1 n2 n3", "wait 500ms", "crash n4 n5")
+		for _, lines := range streams {
+			body := lines()
+			assert.Contains(t, body, "resume_token")
+			assert.NotContains(t, body, `"reset"`)
+		}
+	})
+}
+
+func TestFeedThatHasCaughtUpHasMadeUpForALostLog(t *testing.T) {
+	withFeed(t, "cluster 5", keepChanges, func(t *testing.T, a *apiTest, c *feedConsumer) {
+		for _, node := range []string{"n5", "n4"} {
+			a.do("must remove "+node, "wait 30s", "crash "+node, "wait 20s")
+			assert.Equal(t, feedResult{values: map[string]int{}}, c.poll("n1"), "without %s", node)
+		}
+	})
+}
+
+func TestBlockedWatchReportsItsError(t *testing.T) {
+	for name, settings := range map[string]string{"feed": `{"n":2,"keep_changes":"1h"}`, "ordinary": `{"n":2}`} {
+		t.Run(name, func(t *testing.T) {
+			withFeed(t, "cluster 3", settings, func(t *testing.T, a *apiTest, c *feedConsumer) {
+				c.writeKeys("n1", "k", "")
+				a.do("crash n3", "wait 10s")
+				events := c.lines("n1", "8s")
+				assert.Nil(t, events[0].Error, "a short delay is no error")
+				last := events[len(events)-1]
+				assert.True(t, last.More)
+				require.NotNil(t, last.Error)
+				assert.Equal(t, api.CodeQuorumUnavailable, last.Error.Code)
+				assert.NotEmpty(t, last.Error.Replicas, "the error is that of the read")
+				assert.InDelta(t, 1.5, strings.Count(a.s.log.String(), "a watch cannot catch up"), 0.5, "log lines")
+
+				a.do("start n3", "wait 10s")
+				c.token = last.ResumeToken
+				events = append(events, c.lines("n1", "1s")...)
+				last = events[len(events)-1]
+				assert.Equal(t, api.WatchEvent{ResumeToken: last.ResumeToken}, last)
+				for i := range feedKeys {
+					isKey := func(event api.WatchEvent) bool { return string(event.Key) == fmt.Sprint("k", i) }
+					assert.True(t, slices.ContainsFunc(events, isKey), "k%d was not delivered", i)
+				}
+			})
+		})
+	}
+}
+
+func TestPollReportsAMissingLogAtOnce(t *testing.T) {
+	withFeed(t, "cluster 3", keepChangesOnce, func(t *testing.T, a *apiTest, c *feedConsumer) {
+		a.do("crash n2")
+		events := c.lines("n1", "1ms")
+		require.Len(t, events, 1)
+		require.NotNil(t, events[0].Error)
+		assert.Contains(t, events[0].Error.Detail, "too many replicas")
+	})
+}

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net/http"
+	"runtime/debug"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -11,12 +13,14 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cluster/jobs"
 	"github.com/rondodb/rondo/gossip"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/peer"
 )
@@ -264,6 +268,31 @@ func TestUpgradeWithoutCommonProtocol(t *testing.T) {
 
 		a.do("closed n2", "wait 20s")
 		assert.NotContains(t, a.healthSeenBy("n1").Message, "protocol", "a later failure has its own cause")
+	})
+}
+
+func TestSafeToStopWaitsForIndexBuilds(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		for i := range 20 {
+			a.ok("n1", http.MethodPut, fmt.Sprint("kv/tasks/", i, "?w=all"), `{"team":1}`)
+		}
+		a.do("drain n3", "start n3", "wait 30s") // moves the keys into tables
+		resumeBuild := a.s.hosts[2].disk.Inject(func(op memdisk.Op, _ leveldb.FileDesc) error {
+			if op == memdisk.OpRead && bytes.Contains(debug.Stack(), []byte("backfillIndex")) {
+				return syscall.EIO
+			}
+			return nil
+		})
+		a.ok("n1", http.MethodPatch, "buckets/tasks", `{"index":["team"]}`)
+		a.do("wait 2s")
+		refusal := a.call("n1", http.MethodGet, "cluster/safe-to-stop?node=n2", "")
+		assert.Equal(t, http.StatusConflict, refusal.Status)
+		assert.Contains(t, refusal.Body, "n3 is building the index team of bucket tasks")
+		a.ok("n1", http.MethodGet, "cluster/safe-to-stop?node=n3", "")
+
+		resumeBuild()
+		a.do("wait 2m")
+		a.ok("n1", http.MethodGet, "cluster/safe-to-stop?node=n2", "")
 	})
 }
 

@@ -251,7 +251,7 @@ func TestContextOfALostVersion(t *testing.T) {
 		return with(get(at, "a", context, values...), func(o *Op) { o.Strict = false })
 	}
 	acknowledged := put(0, "w", "x", EmptyContext, "1")
-	unacknowledged := unknown(acknowledged)
+	unacknowledged := with(put(0, "w", "x", EmptyContext, ""), func(o *Op) { o.Outcome = Unknown })
 	seen := weakRead(20, "1", "x")
 	missed := with(weakRead(40, ""), func(o *Op) { o.ContextIn = "1" })
 
