@@ -64,7 +64,7 @@ func TestHelloRefusals(t *testing.T) {
 		{"cluster name", func(c *Config) { c.Cluster = "other" }, idB, `belongs to cluster \"test\", not \"other\"`},
 		{"cluster identity", func(c *Config) { c.ClusterID = func() string { return "two" } }, idB, "another cluster of the same name"},
 		{"node", func(*Config) {}, "cccc", "expects another node (cccc)"},
-		{"version", func(c *Config) { c.versions = versionRange{11, 12} }, idB, "speaks protocol versions 6 to 10, not 11 to 12: upgrade node " + string(idA)},
+		{"version", func(c *Config) { c.versions = versionRange{12, 13} }, idB, "speaks protocol versions 6 to 11, not 12 to 13: upgrade node " + string(idA)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var onServer, onClient journal

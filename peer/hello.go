@@ -17,7 +17,7 @@ import (
 // node. Versions 1 to 5 were never released.
 const (
 	ProtocolMin = 6
-	ProtocolMax = 10
+	ProtocolMax = 11
 )
 
 // ProtocolExpiryMarkers is the first protocol version in which objects may have expiry markers. Like
@@ -34,6 +34,9 @@ const ProtocolChangeLogs = 9
 
 // ProtocolReadLimits is the first protocol version in which a read can limit the size of its response.
 const ProtocolReadLimits = 10
+
+// ProtocolFallbackLimits is the first protocol version in which a read from a fallback replica can do so too.
+const ProtocolFallbackLimits = 11
 
 // next is "1" in a test build that poses as the following release, to test rolling upgrades:
 // go build -ldflags "-X github.com/rondodb/rondo/peer.next=1".

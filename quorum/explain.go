@@ -108,7 +108,7 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.
 	}
 	for i := range states {
 		if states[i].size > 0 {
-			wg.Go(func() { c.explainReplica(ctx, &t, i, false, &states[i]) })
+			wg.Go(func() { c.explainReplica(ctx, &t, i, i < alwaysListed, &states[i]) })
 		}
 	}
 	wg.Wait()
@@ -125,14 +125,15 @@ func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, with
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	start := time.Now()
+	mode := message.ObjectIfSmall
+	if state.size > 0 {
+		mode = message.WholeObject
+	}
 	var reply readReply
-	switch {
-	case state.Role == receiptFallback:
-		reply, state.Hint = c.explainFallback(ctx, t, i, withLeftover)
-	case state.size > 0:
-		reply = c.readReplica(ctx, t, i, message.WholeObject)
-	default:
-		reply = c.readReplica(ctx, t, i, message.ObjectIfSmall)
+	if state.Role == receiptFallback {
+		reply, state.Hint = c.explainFallback(ctx, t, i, mode, withLeftover)
+	} else {
+		reply = c.readReplica(ctx, t, i, mode)
 	}
 	state.size = reply.Size
 	if state.size > 0 {
@@ -157,13 +158,15 @@ func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, with
 
 // explainFallback returns the hints that a fallback replica holds for the key. If it has none and
 // withLeftover is set, it returns what the node still stores from an earlier ring.
-func (c *Coordinator) explainFallback(ctx context.Context, t *target, i int, withLeftover bool) (reply readReply, isHint bool) {
-	response, err := c.fetchHints(ctx, t.replicas[i], t.layout.Version(), t.key)
-	isHint = len(response.Object) > 0
+func (c *Coordinator) explainFallback(ctx context.Context, t *target, i int, mode message.ReadMode, withLeftover bool) (reply readReply, isHint bool) {
+	req := replica.FallbackRequest{Key: t.key, IfSmall: mode == message.ObjectIfSmall}
+	response, err := c.readFromFallback(ctx, t.replicas[i], t.layout.Version(), req)
+	isHint = response.Found()
 	if err == nil && !isHint && withLeftover {
-		response, err = c.readFromFallback(ctx, t.replicas[i], t.layout.Version(), &replica.FallbackRequest{Key: t.key, Leftover: true})
+		req.Leftover = true
+		response, err = c.readFromFallback(ctx, t.replicas[i], t.layout.Version(), req)
 	}
-	return readReply{ReadResult: message.ReadResult{Object: response.Object, Digest: response.Digest}, err: err}, isHint
+	return readReply{ReadResult: message.ReadResult{Object: response.Object, Digest: response.Digest, Size: response.Size}, err: err}, isHint
 }
 
 // readReplica reads the object from one replica, and waits for it until ctx ends.

@@ -107,6 +107,11 @@ func (s *memStore) UpdateHint(target ring.NodeID, key ring.Key, update storage.H
 	return encoded, s.AddHint(target, key, encoded)
 }
 
+func (s *memStore) HintedSize(key ring.Key) int {
+	object, _, _ := s.MergedHintedObject(key)
+	return len(object)
+}
+
 func (s *memStore) MergedHintedObject(key ring.Key) ([]byte, uint64, error) {
 	s.stall()
 	s.mu.Lock()

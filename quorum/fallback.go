@@ -179,6 +179,7 @@ func (a *readAttempt) askFallbacks(ctx context.Context) (asked bool) {
 		}
 		a.fallbackCalls++
 		a.tally.RecordFallbackRequest(i)
+		a.askedForObject |= 1 << i
 		a.results[i] = replicaResult{sentAt: now, fallback: id, ownerErr: ownerErr}
 		a.sendToFallback(ctx, i, id, now)
 		asked = true
@@ -210,7 +211,7 @@ func (a *readAttempt) ownerDownError(i int, now time.Time) error {
 func (a *readAttempt) sendToFallback(ctx context.Context, i int, id ring.NodeID, now time.Time) {
 	// The goroutine may outlive the attempt, so it must not refer to it.
 	c := a.c
-	key := a.target.key
+	req := replica.FallbackRequest{Key: a.target.key, IfSmall: a.objectMode == message.ObjectIfSmall}
 	ringVersion := a.target.layout.Version()
 	replies := a.replyChannel()
 	deadline := now.Add(c.config.Timeout)
@@ -222,23 +223,20 @@ func (a *readAttempt) sendToFallback(ctx context.Context, i int, id ring.NodeID,
 		ctx, cancel := context.WithDeadline(context.Background(), deadline)
 		defer cancel()
 		reply := readReply{index: int32(i), full: true}
-		hints, err := c.fetchHints(ctx, id, ringVersion, key)
+		hints, err := c.readFromFallback(ctx, id, ringVersion, req)
 		reply.Object = hints.Object
 		reply.Digest = hints.Digest
+		reply.Size = hints.Size
 		reply.err = err
 		reply.took = time.Since(now)
 		replies <- reply
 	})
 }
 
-// fetchHints asks a node for the hints that it holds for a key.
-func (c *Coordinator) fetchHints(ctx context.Context, id ring.NodeID, ringVersion uint64, key ring.Key) (replica.FallbackResponse, error) {
-	return c.readFromFallback(ctx, id, ringVersion, &replica.FallbackRequest{Key: key})
-}
-
 // readFromFallback sends a request that stores nothing to a fallback replica.
-func (c *Coordinator) readFromFallback(ctx context.Context, id ring.NodeID, ringVersion uint64, req *replica.FallbackRequest) (replica.FallbackResponse, error) {
-	encoded, err := c.callNode(ctx, peer.OpFallback, id, ringVersion, message.Encode(req, 64))
+func (c *Coordinator) readFromFallback(ctx context.Context, id ring.NodeID, ringVersion uint64, req replica.FallbackRequest) (replica.FallbackResponse, error) {
+	req.IfSmall = req.IfSmall && c.config.SupportsProtocol(id, peer.ProtocolFallbackLimits)
+	encoded, err := c.callNode(ctx, peer.OpFallback, id, ringVersion, message.Encode(&req, 64))
 	if err != nil {
 		return replica.FallbackResponse{}, err
 	}
@@ -267,8 +265,8 @@ func (c *Coordinator) noHintsForKey(ctx context.Context, layout *ring.Layout, ke
 	var wg sync.WaitGroup
 	for _, member := range members {
 		wg.Go(func() {
-			hints, err := c.fetchHints(ctx, member.ID, layout.Version(), key)
-			if err != nil || hints.RingVersion != layout.Version() || len(hints.Object) > 0 {
+			hints, err := c.readFromFallback(ctx, member.ID, layout.Version(), replica.FallbackRequest{Key: key, IfSmall: true})
+			if err != nil || hints.RingVersion != layout.Version() || hints.Found() {
 				mayExist.Store(true)
 			}
 		})

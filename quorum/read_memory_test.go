@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -272,5 +273,50 @@ func TestOneLargeValueDoesNotInflateABatch(t *testing.T) {
 		count, err := r.readAllKeys(t.Context(), "batch", r.owners[0])
 		require.NoError(t, err)
 		assert.Equal(t, len(r.keys), count, "keys returned")
+	})
+}
+
+// countedHints is a store that counts how often its hints are read.
+type countedHints struct {
+	*memStore
+	reads *atomic.Int32
+}
+
+func (s countedHints) MergedHintedObject(key ring.Key) ([]byte, uint64, error) {
+	s.reads.Add(1)
+	return s.memStore.MergedHintedObject(key)
+}
+
+func TestLargeHintsAreReadOnlyWithMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		object := paddedOrder(vclock.Object{}, strings.Repeat("x", 1<<20))
+		var reads atomic.Int32
+		for i, fallback := range nodes[3:] {
+			require.NoError(t, fallback.store.AddHint(nodes[i].id, key, vclock.AppendObject(nil, object)))
+			fallback.coordinator.store.Local = countedHints{fallback.store, &reads}
+		}
+		c.away(true, nodes[:3]...)
+		coordinator := nodes[3].coordinator
+		limit := budget.New("request_memory", readMemoryLimit)
+		memory := limit.NewShare()
+
+		taken, _ := limit.TryAcquire(readMemoryLimit, 0)
+		_, err := coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, Memory: &memory})
+		assert.ErrorContains(t, err, "request_memory")
+		_, err = coordinator.Explain(t.Context(), key, &memory)
+		assert.ErrorContains(t, err, "request_memory")
+		assert.Zero(t, reads.Load())
+
+		limit.Release(taken)
+		result, err := coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, Memory: &memory})
+		require.NoError(t, err)
+		assert.Equal(t, 1, result.Object.CountValues())
+		explanation, err := coordinator.Explain(t.Context(), key, &memory)
+		require.NoError(t, err)
+		assert.Equal(t, 1, explanation.Replicas[4].Object.CountValues())
 	})
 }

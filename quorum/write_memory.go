@@ -55,8 +55,11 @@ func (w *write) releaseReplaced() {
 	}
 }
 
-// storedSize returns the size of the local object; see replica.Local.ReadSize.
+// storedSize returns the size of the local object; see replica.Local.ReadSize. A fallback replica has only hints.
 func (w *write) storedSize(ctx context.Context) int {
+	if w.target.self < 0 {
+		return w.c.store.HintedSize(w.key)
+	}
 	if object, _, cached := w.c.store.TryGet(w.key, false); cached {
 		return len(object)
 	}

@@ -84,7 +84,7 @@ func (h *HintStore) targetIDs() []ring.NodeID {
 
 // updateHintCounts counts the replacement of oldHint by newHint, either of which may be nil. It
 // does not count bytes; see hintTarget.tryReserveBytes.
-func (h *HintStore) updateHintCounts(target *hintTarget, partition int, oldHint, newHint []byte) {
+func (h *HintStore) updateHintCounts(target *hintTarget, key ring.Key, oldHint, newHint []byte) {
 	target.mu.Lock()
 	defer target.mu.Unlock()
 
@@ -94,12 +94,36 @@ func (h *HintStore) updateHintCounts(target *hintTarget, partition int, oldHint,
 		}
 		target.count += delta
 		if record.HintHasObject(hint) {
-			h.withObject[partition].Add(delta)
+			h.withObject[partitionOf(key.Token, h.groups.partitions)].Add(delta)
+		}
+		if len(hint) >= largeHint {
+			h.addLargeBytes(key, int(delta)*len(hint))
 		}
 		target.addToAgeBucket(record.HintCreationTime(hint), delta)
 	}
 	count(oldHint, -1)
 	count(newHint, +1)
+}
+
+// largeHint is the size in bytes from which a hint counts for HintedSize. That takes about 200 KiB of memory for
+// each GiB of such hints.
+const largeHint = 128 << 10
+
+// HintedSize returns about how many bytes MergedHintedObject would read, without any I/O. It leaves out small
+// hints, and those of an earlier run that are not counted yet.
+func (h *HintStore) HintedSize(key ring.Key) int {
+	h.largeMu.Lock()
+	defer h.largeMu.Unlock()
+	return max(0, h.largeBytes[key.Token])
+}
+
+func (h *HintStore) addLargeBytes(key ring.Key, delta int) {
+	h.largeMu.Lock()
+	defer h.largeMu.Unlock()
+	h.largeBytes[key.Token] += delta
+	if h.largeBytes[key.Token] == 0 {
+		delete(h.largeBytes, key.Token)
+	}
 }
 
 // load loads the targets and divergent partitions of earlier runs. It then counts their hints
@@ -171,7 +195,7 @@ func (h *HintStore) countStoredHints(snapshot *leveldb.Snapshot, keys *util.Rang
 		}
 		target := h.getOrCreateTarget(id)
 		target.addBytes(record.HintSize(dbKey, hint))
-		h.updateHintCounts(target, partitionOf(key.Token, h.groups.partitions), nil, hint)
+		h.updateHintCounts(target, key, nil, hint)
 		keys.Start = appendKeyAfter(keys.Start[:0], dbKey)
 		return nil
 	})

@@ -42,6 +42,9 @@ type HintStore struct {
 	mu      sync.RWMutex // guards the map
 	targets map[ring.NodeID]*hintTarget
 
+	largeMu    sync.Mutex     // guards largeBytes
+	largeBytes map[uint64]int // the total size of the large hints, by the token of their key; see HintedSize
+
 	// withObject counts the hints that carry an object, by partition. load allocates it.
 	withObject []atomic.Int64
 
@@ -152,7 +155,7 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 		counts.addBytes(oldSize - newSize)
 		return err
 	}
-	h.updateHintCounts(counts, partition, oldHint, newHint)
+	h.updateHintCounts(counts, key, oldHint, newHint)
 	h.space.recordHintOrIndexResize(oldSize, newSize)
 	return nil
 }
@@ -326,7 +329,7 @@ func (h *HintStore) DropHint(target ring.NodeID, key ring.Key, version uint64) e
 	counts := h.getOrCreateTarget(target)
 	counts.addBytes(-size)
 	h.space.recordHintOrIndexResize(size, 0)
-	h.updateHintCounts(counts, partitionOf(key.Token, h.groups.partitions), hint, nil)
+	h.updateHintCounts(counts, key, hint, nil)
 	return nil
 }
 

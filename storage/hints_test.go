@@ -446,3 +446,27 @@ func TestHintsMatchModel(t *testing.T) {
 		})
 	})
 }
+
+func TestHintedSize(t *testing.T) {
+	const size = 2 * largeHint
+	cfg := Config{Dir: t.TempDir()}
+	s := mustOpen(t, cfg)
+	key := testKey(0)
+	object, _ := vclock.Object{}.Put(1, vclock.Object{}.Clock, vclock.Sibling{Time: 1, Value: make([]byte, size)})
+	for range 2 {
+		require.NoError(t, s.hints.AddHint("n2", key, vclock.AppendObject(nil, object)))
+	}
+	assert.InDelta(t, size, s.hints.HintedSize(key), 200)
+	assert.Zero(t, s.hints.HintedSize(testKey(1)))
+
+	mustClose(t, s)
+	s = mustOpen(t, cfg)
+	defer mustClose(t, s)
+	s.db.background.Wait()
+	assert.InDelta(t, size, s.hints.HintedSize(key), 200, "after a restart")
+
+	require.NoError(t, s.hints.ScanHints("n2", nil, func(hint Hint) bool {
+		return assert.NoError(t, s.hints.DropHint("n2", key, hint.Version))
+	}))
+	assert.Empty(t, s.hints.largeBytes, "after the delivery")
+}

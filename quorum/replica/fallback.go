@@ -34,8 +34,14 @@ func (r *Replica) ServeFallback(ringVersion uint64, req *FallbackRequest) (Fallb
 		return response, err
 	}
 	read := r.store.MergedHintedObject
+	size := r.store.HintedSize(req.Key)
 	if req.Leftover {
 		read = r.store.Get
+		size = r.store.ReadSize(req.Key, smallObject)
+	}
+	if req.IfSmall && size >= smallObject {
+		response.Size = size
+		return response, nil
 	}
 	response.Object, response.Digest, err = read(req.Key)
 	if err != nil {

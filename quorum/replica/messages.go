@@ -178,13 +178,17 @@ type FallbackRequest struct {
 	// Leftover asks for the node's own stored object instead of its hints. A node that does not own
 	// the key may have one from an earlier ring. It is only for display, and counts in no quorum.
 	Leftover bool
+
+	// IfSmall asks for only the size of a large object, like message.ObjectIfSmall. It needs
+	// peer.ProtocolFallbackLimits.
+	IfSmall bool
 }
 
 // Wire encodes or decodes the request.
 func (m *FallbackRequest) Wire(c *wire.Codec) {
 	message.WireKey(c, &m.Key)
 	wire.Text(c, &m.Owner)
-	c.Bools(&m.Sync, &m.Leftover)
+	c.Bools(&m.Sync, &m.Leftover, &m.IfSmall)
 	c.Bytes(&m.Object)
 	c.Check(m.Owner != "" || !m.Sync && len(m.Object) == 0, "hint without an owner")
 	c.Check(m.Owner == "" || !m.Leftover, "both a hint and a request for a leftover")
@@ -196,14 +200,22 @@ type FallbackResponse struct {
 	Digest      uint64 // of Object
 	Object      []byte // the merged hints or the leftover; empty if there is none, or if the request stored a hint
 	More        bool   // the request stored a hint, and the merged hints differ from its object
+	Size        int    // if not 0, the approximate size in bytes of an Object that is left out; see FallbackRequest.IfSmall
 }
+
+// Found reports whether the node has hints or a leftover, even if it has returned only their size.
+func (m *FallbackResponse) Found() bool { return len(m.Object) > 0 || m.Size > 0 }
 
 // Wire encodes or decodes the response.
 func (m *FallbackResponse) Wire(c *wire.Codec) {
 	c.Fixed64(&m.RingVersion)
 	c.Fixed64(&m.Digest)
 	c.Bytes(&m.Object)
-	c.Bools(&m.More)
+	hasSize := m.Size > 0
+	c.Bools(&m.More, &hasSize)
+	if hasSize {
+		wire.Int(c, &m.Size, 1, math.MaxInt32)
+	}
 	c.Check(len(m.Object) > 0 || m.Digest == 0, "digest without an object")
 }
 

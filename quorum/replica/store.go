@@ -91,6 +91,9 @@ type Local interface {
 	// without this node's own replica. It returns nil and 0 if there are none.
 	MergedHintedObject(key ring.Key) (object []byte, digest uint64, err error)
 
+	// HintedSize returns about how many bytes MergedHintedObject would read, or 0 if they are few. It never blocks.
+	HintedSize(key ring.Key) int
+
 	// HadKeys reports whether the bucket once had a key of which the store no longer has a record, or
 	// which it has kept for another node.
 	HadKeys(bucket string) (bool, error)
