@@ -153,10 +153,13 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 func (r *read) reserve(ctx context.Context, size int64) *request.Error {
 	options := &r.options
 	options.detach()
+	options.size = size
+	if options.forWrite != nil {
+		return options.forWrite.reserveReplacedSize(ctx, size)
+	}
 	if !options.Memory.Grow(ctx, options.waitForMemoryUntil(ctx), size-options.reservedByBatch) {
 		return request.MemoryError()
 	}
-	options.size = size
 	return nil
 }
 

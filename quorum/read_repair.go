@@ -33,6 +33,10 @@ type readRepairKey struct {
 	absenceNeedsOwner bool
 	level             request.Level    // see syncsRepairs
 	objectMode        message.ReadMode // a large object is repaired only for reads that have reserved it
+
+	// size is that of a large object, which the repair copies more often than a read has reserved. It is 0
+	// for the read of a write, which has reserved those copies.
+	size int64
 }
 
 // readRepair is one shared, repairing read. It starts after all reads that wait for it, so its
@@ -55,7 +59,7 @@ type readRepair struct {
 // progress and has since arrived. retry is true if the shared read timed out while the caller still
 // has time.
 func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (result ReadResult, retry bool, e *request.Error) {
-	repair, isNew := c.enqueueReadRepair(ctx, &a.target, a.options.R, a.objectMode)
+	repair, isNew := c.enqueueReadRepair(ctx, a)
 	a.options.detach()
 	select {
 	case <-repair.done:
@@ -84,10 +88,14 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 	return result, false, nil
 }
 
-// enqueueReadRepair returns a repair of the target's key that has not started yet. It creates one
+// enqueueReadRepair returns a repair of the attempt's key that has not started yet. It creates one
 // if needed.
-func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target, level request.Level, mode message.ReadMode) (_ *readRepair, isNew bool) {
-	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, absenceNeedsOwner: t.absenceNeedsOwner, level: level, objectMode: mode}
+func (c *Coordinator) enqueueReadRepair(ctx context.Context, a *readAttempt) (_ *readRepair, isNew bool) {
+	t := &a.target
+	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, absenceNeedsOwner: t.absenceNeedsOwner, level: a.options.R, objectMode: a.objectMode}
+	if a.options.forWrite == nil {
+		key.size = a.options.size
+	}
 	c.readRepairs.mu.Lock()
 	defer c.readRepairs.mu.Unlock()
 	previous := c.readRepairs.latest[key]
@@ -95,9 +103,9 @@ func (c *Coordinator) enqueueReadRepair(ctx context.Context, t *target, level re
 		return previous, false
 	}
 
-	repair := &readRepair{done: make(chan struct{}), attempt: c.newReadAttempt(t, ReadOptions{R: level, FullReceipt: true})}
+	repair := &readRepair{done: make(chan struct{}), attempt: c.newReadAttempt(t, ReadOptions{R: key.level, FullReceipt: true})}
 	repair.attempt.repairsItself = true
-	repair.attempt.objectMode = mode
+	repair.attempt.objectMode = key.objectMode
 	if c.readRepairs.latest == nil {
 		c.readRepairs.latest = map[readRepairKey]*readRepair{}
 	}
@@ -122,7 +130,7 @@ func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRep
 
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	repair.result, repair.err = repair.attempt.run(ctx)
+	repair.result, repair.err = c.runRepairAttempt(ctx, &repair.attempt, key.size)
 
 	c.readRepairs.mu.Lock()
 	if c.readRepairs.latest[key] == repair {
@@ -130,6 +138,18 @@ func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRep
 	}
 	c.readRepairs.mu.Unlock()
 	close(repair.done)
+}
+
+// runRepairAttempt runs the attempt of a repair, once there is memory for a large object of the given size.
+func (c *Coordinator) runRepairAttempt(ctx context.Context, a *readAttempt, size int64) (ReadResult, *request.Error) {
+	if size > 0 {
+		reserved, e := c.awaitReplacedMemory(ctx, &a.target, size)
+		if e != nil {
+			return ReadResult{}, e
+		}
+		defer c.replacedMemory.Release(reserved)
+	}
+	return a.run(ctx)
 }
 
 // repairAndRespond returns the merged object, after writing it to the stale replicas among those

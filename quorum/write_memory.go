@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/replica"
 )
 
 // Some writes read the object that they replace, which may be far larger than their request. They reserve
@@ -32,20 +33,51 @@ func (w *write) reserveReplaced(ctx context.Context) *request.Error {
 	if size < minReplacedBytes {
 		return nil
 	}
+	return w.reserveReplacedSize(ctx, int64(size))
+}
 
+// reserveReplacedSize is reserveReplaced for an object of a known size, and replaces a smaller reservation.
+func (w *write) reserveReplacedSize(ctx context.Context, size int64) (e *request.Error) {
+	if w.replacedBytes >= replacedBytesFor(w.target, size) {
+		return nil
+	}
+	w.releaseReplaced()
+	w.replacedBytes, e = w.c.awaitReplacedMemory(ctx, w.target, size)
+	return e
+}
+
+// awaitReplacedMemory reserves the memory to read an object from all replicas, and to write it back. The
+// caller must release the bytes that it returns.
+func (c *Coordinator) awaitReplacedMemory(ctx context.Context, t *target, size int64) (int64, *request.Error) {
 	// A write that starts too late would time out with an unknown outcome. One that gives up here is not applied.
 	ctx, cancel := withHalfDeadline(ctx)
 	defer cancel()
-	bytes := min(int64(size)*w.replacedCopies(), maxReplacedBytes)
-	if err := w.c.replacedMemory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
-		return request.LimitError(err)
+	bytes := replacedBytesFor(t, size)
+	if err := c.replacedMemory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
+		return 0, request.LimitError(err)
 	}
-	w.replacedBytes = bytes
-	return nil
+	return bytes, nil
+}
+
+func replacedBytesFor(t *target, size int64) int64 {
+	return min(size*replacedCopies(t), maxReplacedBytes)
 }
 
 // replacedCopies returns how often the old object is read: by each replica, and by the store to update it.
-func (w *write) replacedCopies() int64 { return int64(len(w.target.replicas) + 1) }
+func replacedCopies(t *target) int64 { return int64(len(t.replicas) + 1) }
+
+// reservedSize returns the size of the object for which the write has reserved memory.
+func (w *write) reservedSize() int64 { return w.replacedBytes / replacedCopies(w.target) }
+
+// read reads the write's key. The local replica may be stale, so the others can have a far larger object than
+// reserveReplaced has expected. They then report its size first, as for any read.
+func (w *write) read(ctx context.Context, options ReadOptions) (ReadResult, *request.Error) {
+	options.forWrite = w
+	if size := w.reservedSize(); size >= replica.SmallObject {
+		options.size = size
+	}
+	return w.c.get(ctx, w.key, options)
+}
 
 // releaseReplaced undoes reserveReplaced.
 func (w *write) releaseReplaced() {

@@ -87,7 +87,7 @@ func (w *write) readBase(ctx context.Context) (version.ReadBase, *request.Error)
 		return version.ReadBase{}, e
 	}
 	options := baseReadOptions(w.target, &w.version.Value, &w.options)
-	current, e := w.c.get(ctx, w.key, options)
+	current, e := w.read(ctx, options)
 	if e != nil {
 		return version.ReadBase{}, e
 	}
@@ -101,7 +101,7 @@ func (w *write) readBase(ctx context.Context) (version.ReadBase, *request.Error)
 	if w.c.shouldPruneRemovedCounters(w.target, &w.options, current.Object) {
 		ctx, cancel := context.WithTimeout(ctx, 2*everyOwnerTimeout)
 		defer cancel()
-		if fromAll, e := w.c.get(ctx, w.key, options); e == nil {
+		if fromAll, e := w.read(ctx, options); e == nil {
 			return w.c.newDocumentBase(w.key, fromAll), nil
 		}
 	}
@@ -126,7 +126,7 @@ func (w *write) readExpiredDocument(ctx context.Context, options ReadOptions, se
 
 // readStrictBase reads the document with options that ask at least a strict majority of one region.
 func (w *write) readStrictBase(ctx context.Context, options ReadOptions) (version.ReadBase, *request.Error) {
-	current, e := w.c.get(ctx, w.key, options)
+	current, e := w.read(ctx, options)
 	if e != nil {
 		return version.ReadBase{}, e
 	}

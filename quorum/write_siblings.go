@@ -92,7 +92,7 @@ func (w *write) createVersionAfterMerging(missed vclock.Object) updateFunc {
 
 // readExisting reads the versions that a blind write must replace.
 func (w *write) readExisting(ctx context.Context) (vclock.Object, *request.Error) {
-	found, e := w.c.get(ctx, w.key, w.target.readBeforeWriteOptions(&w.options))
+	found, e := w.read(ctx, w.target.readBeforeWriteOptions(&w.options))
 	return found.Object, e
 }
 
@@ -100,6 +100,7 @@ func (w *write) readExisting(ctx context.Context) (vclock.Object, *request.Error
 // replicas held and the coordinator did not. receipt is that of the first round. Because w replicas
 // already hold the write, every error has the outcome api.Unknown.
 func (w *write) replaceMissedVersions(ctx context.Context, receipt api.Receipt) (api.Receipt, *request.Error) {
+	defer w.releaseReplaced() // a batch calls this without Coordinator.coordinate
 	var e *request.Error
 	written, err := vclock.DecodeObject(w.object)
 	if err != nil {

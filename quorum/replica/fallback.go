@@ -37,9 +37,9 @@ func (r *Replica) ServeFallback(ringVersion uint64, req *FallbackRequest) (Fallb
 	size := r.store.HintedSize(req.Key)
 	if req.Leftover {
 		read = r.store.Get
-		size = r.store.ReadSize(req.Key, smallObject)
+		size = r.store.ReadSize(req.Key, SmallObject)
 	}
-	if req.IfSmall && size >= smallObject {
+	if req.IfSmall && size >= SmallObject {
 		response.Size = size
 		return response, nil
 	}

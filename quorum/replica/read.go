@@ -19,8 +19,8 @@ const MaxDiskReads = 8
 // LargeObject is the size in bytes from which an object on disk needs a read of its own instead of a batch.
 const LargeObject = 1 << 20
 
-// smallObject is the size in bytes below which an object may be read before its size is known.
-const smallObject = 256 << 10
+// SmallObject is the size in bytes below which an object may be read before its size is known.
+const SmallObject = 256 << 10
 
 // TryRead is like Read, but reads from memory only and never blocks. If ok is false, call Read.
 func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error) {
@@ -44,7 +44,7 @@ func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, diges
 // must not be modified.
 func (r *Replica) Read(_ ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode) (message.ReadResult, error) {
 	if mode == message.ObjectIfSmall {
-		if size := r.store.ReadSize(key, smallObject); size >= smallObject {
+		if size := r.store.ReadSize(key, SmallObject); size >= SmallObject {
 			return message.ReadResult{Size: size}, nil
 		}
 	}
@@ -212,7 +212,7 @@ func (r *Replica) admitFromDisk(ctx context.Context, limit *readLimit, k BatchKe
 	if size := limit.sizeIfReached(k.WithObject); size > 0 {
 		return size, false
 	}
-	size = r.store.ReadSize(k.Key, smallObject)
+	size = r.store.ReadSize(k.Key, SmallObject)
 	return size, size < LargeObject && limit.admit(ctx, k.WithObject, size, 0)
 }
 
