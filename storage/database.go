@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/pacing"
@@ -55,6 +56,8 @@ type database struct {
 	// readLimiters are semaphores that limit concurrent disk reads, indexed by size class.
 	readLimiters [sizeSmall]chan struct{}
 
+	rewrites *semaphore.Weighted // see maxRewrittenBytes
+
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
 	partitions atomic.Int64
 
@@ -87,10 +90,11 @@ func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache
 			sizeUnknown: make(chan struct{}, 4),
 			sizeLarge:   make(chan struct{}, 2),
 		},
-		failure: failureState{reports: make(chan *BrokenError, 1)},
-		large:   largeBatches{written: pacing.NewSignal()},
-		refs:    newRefCount(),
-		closing: make(chan struct{}),
+		rewrites: semaphore.NewWeighted(maxRewrittenBytes),
+		failure:  failureState{reports: make(chan *BrokenError, 1)},
+		large:    largeBatches{written: pacing.NewSignal()},
+		refs:     newRefCount(),
+		closing:  make(chan struct{}),
 	}
 }
 
@@ -172,14 +176,15 @@ func (d *database) readObject(key ring.Key, dbKey []byte) (value, object []byte,
 
 // loadValue returns the stored form of an object from the cache or from disk, without filling the
 // cache. The result is empty if the key does not exist, and may reuse buf. The caller holds the
-// key's stripe.
-func (d *database) loadValue(buf []byte, key ring.Key, dbKey []byte) ([]byte, error) {
+// key's stripe. beforeDisk is called unless the object is cached.
+func (d *database) loadValue(buf []byte, key ring.Key, dbKey []byte, beforeDisk func()) ([]byte, error) {
 	if value, ok := d.cache.Get(buf[:0], key.Token, dbKey); ok {
 		if len(value) <= record.DigestLen {
 			return value[:0], nil
 		}
 		return value, nil
 	}
+	beforeDisk()
 	value, _, _, err := d.readObject(key, dbKey)
 	if value == nil {
 		return buf[:0], err
@@ -202,7 +207,7 @@ func (d *database) decodeValue(key ring.Key, value []byte) (vclock.Object, error
 // loadObject reads and decodes an object, which is empty if the key does not exist. The caller holds
 // the key's stripe.
 func (d *database) loadObject(key ring.Key) (vclock.Object, error) {
-	value, err := d.loadValue(nil, key, record.AppendDataKey(nil, key))
+	value, err := d.loadValue(nil, key, record.AppendDataKey(nil, key), func() {})
 	if err != nil {
 		return vclock.Object{}, err
 	}
