@@ -320,3 +320,37 @@ func TestLargeHintsAreReadOnlyWithMemory(t *testing.T) {
 		assert.Equal(t, 1, explanation.Replicas[4].Object.CountValues())
 	})
 }
+
+// The coordinator's own replica says nothing about the size of an object that it has missed.
+func TestStaleCoordinatorReservesALargeObject(t *testing.T) {
+	key := ring.NewKey("b", "k")
+	for name, operation := range map[string]func(context.Context, *Coordinator) error{
+		"read repair": func(ctx context.Context, c *Coordinator) error {
+			memory := budget.New("request_memory", readMemoryLimit).NewShare()
+			_, err := c.Get(ctx, key, ReadOptions{R: request.All, Memory: &memory})
+			return err
+		},
+		"blind write": func(ctx context.Context, c *Coordinator) error {
+			_, err := c.Put(ctx, key, text("small"), WriteOptions{})
+			return err
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			defer c.close()
+			nodes := c.owners(key)
+			large, _ := vclock.Object{}.Put(999, vclock.Object{}.Clock, vclock.Sibling{Time: 1, Value: make([]byte, 1<<20)})
+			for _, node := range nodes[1:] {
+				mustMerge(t, node, key, large)
+				node.coordinator.store.Local = slowObjects{node.store, 0}
+			}
+			stale := nodes[0].coordinator
+			require.NoError(t, stale.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes))
+			assert.ErrorContains(t, operation(t.Context(), stale), "replaced_value_memory", name)
+
+			stale.replacedMemory.Release(maxReplacedBytes)
+			assert.NoError(t, operation(t.Context(), stale), name)
+			assert.NoError(t, stale.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes), "after the %s", name)
+		})
+	}
+}
