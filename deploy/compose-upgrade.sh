@@ -13,7 +13,7 @@ fail() {
 }
 
 # The previous image may refuse the volume of a node that has started with the new one.
-way_back='to go back, see "Upgrade or change a setting" in docs/operations/docker-compose.md'
+way_back='to go back, see "Go back after the first node" in docs/operations/docker-compose.md'
 
 # list_nodes prints the nodes whose containers match the given options of "ps".
 list_nodes() {

@@ -63,9 +63,13 @@ func TestRunbook(t *testing.T) {
 	r.shell(t, "! sh compose-upgrade.sh rondo-test:missing")
 	require.Equal(t, started, r.startTimes(t, "n1 n2 n3"), "new profiles and refused upgrades must restart no node")
 
-	// The upgrade leaves n1 down, because its port is taken. The page's command must then finish it.
+	// The upgrade leaves n1 down, because its port is taken. The page's commands must undo it, or finish it.
 	started = r.startTimes(t, "n2 n3 n4 n5")
-	assert.Contains(t, r.shell(t, "! RONDO_PORT_1=$RONDO_PORT_LB sh compose-upgrade.sh rondo:0.1.1 2>&1"), "n1 did not become ready")
+	const failingUpgrade = "! RONDO_PORT_1=$RONDO_PORT_LB sh compose-upgrade.sh rondo:0.1.1 2>&1"
+	assert.Contains(t, r.shell(t, failingUpgrade), "n1 did not become ready")
+	page.follow(t, "Go back after the first node", r.shell)
+	assert.NotEqual(t, r.newImageID, r.shell(t, "docker inspect -f '{{.Image}}' $(docker compose ps -q n1)"))
+	assert.Contains(t, r.shell(t, failingUpgrade), "n1 did not become ready")
 	assert.Contains(t, r.shell(t, "! docker compose up -d 2>&1"), "UNFINISHED UPGRADE")
 	require.Equal(t, started, r.startTimes(t, "n2 n3 n4 n5"), "up must restart no node during an upgrade")
 

@@ -54,7 +54,7 @@ type ringState struct {
 	fencedBy    atomic.Uint64               // the newest epoch that has excluded this node, or 0
 	hasAccepted atomic.Bool                 // whether this node has accepted a proposal for the first ring
 
-	undecodable atomic.Pointer[undecodableLayout] // nil while layout is; see NeedsUpgrade
+	undecodable atomic.Pointer[undecodableLayout] // set only while there is a layout; see NeedsUpgrade
 }
 
 func newAgent(config Config, stats *Stats) *agent {

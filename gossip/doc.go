@@ -41,6 +41,7 @@
 //   - ready.go: readiness, and the reasons for not being ready
 //   - rejoin.go, saved_peers.go: finding seeds and missing nodes
 //   - layout.go, broadcast.go: adopting, fetching and pushing layouts
+//   - outdated.go: newer layouts that this node cannot adopt
 //   - layout_stamp.go: telling other nodes which revision of the layout this one has
 //   - formation_core.go: the protocol that forms the first ring, and its proof
 //   - formation.go, formation_rpc.go: its proposer and its acceptor

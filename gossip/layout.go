@@ -189,9 +189,9 @@ func (lm *layoutManager) postponeAdoption(old, l *ring.Layout, err error) {
 	}
 }
 
-// postponedError returns why this node could not adopt a layout of at least this revision yet, or nil
+// pendingAdoptionError returns why this node could not adopt a layout of at least this revision yet, or nil
 // if it knows no such layout.
-func (lm *layoutManager) postponedError(revision uint64) error {
+func (lm *layoutManager) pendingAdoptionError(revision uint64) error {
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
 	if lm.pending == nil || lm.pending.Revision() < revision {
@@ -312,7 +312,7 @@ func (lm *layoutManager) fetchNewerLayout() bool {
 // adoptLayoutOfAny adopts the layout of the first source that responds. All announce the same one.
 func (lm *layoutManager) adoptLayoutOfAny(sources []*nodeState) (lastErr error) {
 	announced := sources[0].newestPosition()
-	if err := lm.postponedError(announced.revision); err != nil {
+	if err := lm.pendingAdoptionError(announced.revision); err != nil {
 		return err // retryPostponedAdoption handles it
 	}
 
@@ -368,7 +368,7 @@ func (lm *layoutManager) layoutLoop() {
 		interval := formationInterval
 		if lm.layout() != nil {
 			interval = rejoinInterval
-			if len(lm.nodesWithNewerLayout()) > 0 || lm.postponedError(0) != nil {
+			if len(lm.nodesWithNewerLayout()) > 0 || lm.pendingAdoptionError(0) != nil {
 				interval = fastRetryInterval
 			}
 		}

@@ -128,7 +128,7 @@ func (m *Membership) IncompatibleAdvice(others ...ring.NodeID) string {
 	if outlier, found := m.loneIncompatibleMember(); found {
 		return fmt.Sprintf("keep the other members running, and start %s with their build; if that refuses its data directory, move the directory aside, so that an empty node replaces the member", m.table.nameOf(outlier))
 	}
-	// Going back is no remedy, because the older build may not open a data directory that the newer one has used.
+	// Several nodes cannot go back, because the older build may not open a data directory that the newer one has used.
 	return "stop all nodes that run the older build, even if safe-to-stop refuses, and start them with the newer one; requests fail meanwhile"
 }
 

@@ -171,7 +171,7 @@ func (r *rejoiner) joinRound() {
 	// A seed that responds but is no peer may be in another ring, which only the next round can tell.
 	reachedNoPeer := reached > 0 && r.table.currentView().livePeers == 0
 	wasKnown := r.conflicts.reachedSeed.Swap(reachedNoPeer)
-	isUndecided := reachedNoPeer && !wasKnown && len(r.conflicts.otherRings()) > 0 && !r.table.isOutOfService()
+	isUndecided := reachedNoPeer && !wasKnown && len(r.conflicts.otherRings()) > 0 && !r.table.isFencedOrSuperseded()
 	if !isUndecided {
 		r.seedsTried.Store(true)
 	}

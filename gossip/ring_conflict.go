@@ -86,10 +86,10 @@ func (t *nodeTable) markHasData() {
 // fenced, its ring is superseded, or it NeedsUpgrade. It must then serve at most reads that salvage its
 // data. Ready gives the reason. OutOfService never blocks.
 func (m *Membership) OutOfService() bool {
-	return m.table.isOutOfService() || m.NeedsUpgrade()
+	return m.table.isFencedOrSuperseded() || m.NeedsUpgrade()
 }
 
-func (t *nodeTable) isOutOfService() bool {
+func (t *nodeTable) isFencedOrSuperseded() bool {
 	return t.local.isFenced() || t.supersededBy.Load() != 0
 }
 
@@ -279,7 +279,7 @@ func (t *nodeTable) ringSummary() *ringSummary {
 		Node:         t.config.Name,
 		Addr:         t.ownAddr,
 		HasData:      t.own.hasData(),
-		OutOfService: t.isOutOfService(),
+		OutOfService: t.isFencedOrSuperseded(),
 		SeeksCluster: t.seeksCluster(l),
 	}
 
@@ -324,7 +324,7 @@ func (t *nodeTable) supersede(by uint64) {
 // markSuperseded takes this node out of service in favor of another ring. The caller holds mu, and
 // rebuilds the view.
 func (t *nodeTable) markSuperseded(by uint64) {
-	if t.isOutOfService() {
+	if t.isFencedOrSuperseded() {
 		return
 	}
 	t.supersededBy.Store(by)
@@ -355,7 +355,7 @@ func (t *nodeTable) syncConflictMeta(l *ring.Layout) {
 		t.announce.Notify()
 		t.log.Warn("this ring has keys, so it is no longer superseded: see GET /v1/cluster/health")
 	}
-	t.own.setFlag(flagOutOfService, t.isOutOfService())
+	t.own.setFlag(flagOutOfService, t.isFencedOrSuperseded())
 	t.own.SupersededBy = t.supersededBy.Load()
 }
 

@@ -31,8 +31,8 @@ const (
 	groupScanCPUDivisor = 20          // a scan uses 1/20 of a core
 
 	// A scan reads evenly spaced objects of a bucket for their sizes: about this many, and at least this far apart.
-	groupSizeSamples  = 256
-	minSampleDistance = 32
+	groupSizeSamples = 256
+	minSampleStride  = 32
 )
 
 // largeGroupScanner periodically counts the keys of key groups, and reports the oversized ones.
@@ -81,8 +81,8 @@ func (g *largeGroupScanner) findLargeGroups(ctx context.Context, partitions int,
 
 	var found []api.LargeGroup
 	for _, id := range slices.Sorted(maps.Keys(counts)) {
-		b := &groupedBucket{id: id, delimiter: g.bucket(id).Group, sampleDistance: max(minSampleDistance, counts[id]/groupSizeSamples)}
-		if b.delimiter == "" || counts[id] < minSampleDistance {
+		b := &groupedBucket{id: id, delimiter: g.bucket(id).Group, sampleStride: max(minSampleStride, counts[id]/groupSizeSamples)}
+		if b.delimiter == "" || counts[id] < minSampleStride {
 			continue
 		}
 		for partition := range partitions {
@@ -106,11 +106,11 @@ func (g *largeGroupScanner) findLargeGroups(ctx context.Context, partitions int,
 
 // groupedBucket is the state of the scan of one bucket.
 type groupedBucket struct {
-	id             string
-	delimiter      string
-	sampleDistance int64 // in keys
-	scannedKeys    int64
-	objectSize     int64 // of the last sample, which stands for the keys up to the next one
+	id           string
+	delimiter    string
+	sampleStride int64 // in keys
+	scannedKeys  int64
+	objectSize   int64 // of the last sample, which stands for the keys up to the next one
 }
 
 // scanPartition calls yield for the groups of a bucket in one partition.
@@ -126,7 +126,7 @@ func (g *largeGroupScanner) scanPartition(ctx context.Context, b *groupedBucket,
 			yield(group)
 			group = api.LargeGroup{Bucket: group.Bucket, Group: api.Key(prefix)}
 		}
-		if b.scannedKeys%b.sampleDistance == 0 {
+		if b.scannedKeys%b.sampleStride == 0 {
 			var object []byte
 			object, _, readErr = g.store.Get(ring.NewKey(b.id, name).InPartition(partition, partitions))
 			b.objectSize = int64(len(object))

@@ -36,7 +36,7 @@ func (in *instance) Ready() (bool, string) {
 
 // ReadyWithoutQuorum implements httpapi.Node. Recovery and provisioning do not count against the node,
 // because they may be waiting for the same members as its quorums. With a wrong clock, it goes by the time
-// that it has learned from them.
+// that it has learned from them. An outdated node still serves what it can, like an isolated one.
 func (in *instance) ReadyWithoutQuorum() bool {
 	tolerated := []string{api.CauseIsolated, api.CauseOutdated, api.CauseRecovering, api.CauseProvisioning, api.CauseClock}
 	return !slices.ContainsFunc(in.impairments(), func(impairment api.Impairment) bool {

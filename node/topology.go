@@ -78,7 +78,7 @@ func (d topologyDataAdapter) StopRisks(node ring.NodeID) []string {
 	if node != d.store.NodeID() {
 		// This replica answers no query of such an index, and an upgrade may make the stopped one rebuild it too.
 		d.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
-			risks = append(risks, fmt.Sprintf("%s is building the index %s of bucket %s (%d of %d keys), whose queries need the other replicas until then", d.nodeName(d.store.NodeID()), fields.Quote(index), ring.BucketName(bucket), done, keys))
+			risks = append(risks, fmt.Sprintf("%s is building the index %s of bucket %s (%d of %d keys): wait until it has finished", d.nodeName(d.store.NodeID()), fields.Quote(index), ring.BucketName(bucket), done, keys))
 		})
 	}
 	return risks
@@ -88,7 +88,7 @@ func (d topologyDataAdapter) StopRisks(node ring.NodeID) []string {
 func (d topologyDataAdapter) DiskSize() int64 { return d.store.Stats().TotalBytes }
 
 // BucketSizes returns how many keys this node holds of each bucket that has any, by name.
-func (d topologyDataAdapter) BucketSizes(context.Context) (map[string]api.BucketSize, error) {
+func (d topologyDataAdapter) BucketSizes() (map[string]api.BucketSize, error) {
 	counts, err := d.store.Listing().KeyCounts()
 	if err != nil {
 		return nil, err

@@ -68,7 +68,7 @@ func (d data) EstimateGroupSizes(ctx context.Context) ([]GroupSize, error) {
 	return out, ctx.Err()
 }
 
-func (d data) BucketSizes(context.Context) (map[string]api.BucketSize, error) {
+func (d data) BucketSizes() (map[string]api.BucketSize, error) {
 	return map[string]api.BucketSize{"b": {Keys: 3}}, nil
 }
 

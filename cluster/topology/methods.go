@@ -51,8 +51,8 @@ func (m *Manager) registerHandlers(mux *rpc.Mux) {
 		m.remover.recordRemovalNotice(notice)
 		return struct{}{}, nil
 	})
-	bucketSizesMethod.Handle(mux, func(ctx context.Context, _ ring.NodeID, _ struct{}) (map[string]api.BucketSize, error) {
-		return m.config.Data.BucketSizes(ctx)
+	bucketSizesMethod.Handle(mux, func(context.Context, ring.NodeID, struct{}) (map[string]api.BucketSize, error) {
+		return m.config.Data.BucketSizes()
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 const impairmentsTimeout = time.Second
 
 // SafeToStop reports whether a node, given by name or id, can be stopped without breaking a quorum,
-// losing data or preventing a repair. Errors are of type *Error.
+// losing data, preventing a repair or making an index unavailable. Errors are of type *Error.
 func (m *Manager) SafeToStop(ctx context.Context, node string) (api.SafeToStop, error) {
 	v, err := m.requireView()
 	if err != nil {

@@ -99,7 +99,7 @@ type Handlers struct {
 	watchReads *budget.Queue
 	feedReads  *budget.Queue // separate, because these reads wait for a slow replica
 
-	blockedWatchLogged atomic.Int64 // when that was last logged, in heartbeat intervals since 1970
+	lastBlockedWarning atomic.Int64 // when a blocked watch was last logged, in heartbeat intervals since 1970
 
 	batchOperations *budget.Queue // see maxOperationsInBatches
 	exportReads     *semaphore.Weighted

@@ -57,7 +57,7 @@ type watchStream struct {
 	isEventStream bool          // lines are framed as server-sent events instead of NDJSON
 
 	resumeToken    string    // all changes before this position have been sent
-	sentSinceToken bool      // keys have been sent since the token last advanced
+	sentSinceToken bool      // keys or "more" have been sent since the token last advanced
 	lastHeartbeat  time.Time // when the stream was last caught up, or last repeated its token
 	blockedSince   time.Time // the first failure since it was last caught up; zero if there was none
 
@@ -297,9 +297,9 @@ func (s *watchStream) advanceToken(token string, heartbeatDue bool) {
 
 // sendHeartbeatIfDue sends the old token as a heartbeat while pending keys keep it from advancing.
 func (s *watchStream) sendHeartbeatIfDue() {
-	isLasting := s.recordBlocked()
+	hasTimedOut := s.recordBlocked()
 	switch {
-	case isLasting && time.Since(s.lastHeartbeat) >= s.retry.Max:
+	case hasTimedOut && time.Since(s.lastHeartbeat) >= s.retry.Max:
 		s.sendBlocked(s.readErr)
 	case time.Since(s.lastHeartbeat) > heartbeatInterval:
 		s.sendTokenLine(`"more":true,`)
@@ -312,7 +312,7 @@ func (s *watchStream) sendHeartbeatIfDue() {
 
 // recordBlocked records that the stream has failed to catch up. It reports whether that has lasted for the
 // request's timeout. A shorter delay, as during a restart, is no error.
-func (s *watchStream) recordBlocked() (isLasting bool) {
+func (s *watchStream) recordBlocked() (hasTimedOut bool) {
 	if s.blockedSince.IsZero() {
 		s.blockedSince = time.Now()
 	}
@@ -330,7 +330,7 @@ func (s *watchStream) sendBlocked(err error) {
 
 	// One outage can block thousands of streams.
 	interval := time.Now().UnixNano() / int64(heartbeatInterval)
-	if s.handlers.blockedWatchLogged.Swap(interval) != interval {
+	if s.handlers.lastBlockedWarning.Swap(interval) != interval {
 		s.call.Logger().Warn("a watch cannot catch up; retrying", "error", err)
 	}
 }

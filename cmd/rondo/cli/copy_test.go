@@ -99,6 +99,15 @@ func TestCopy(t *testing.T) {
 	want("new", "k2", "later")
 	want("new", "siblings", "three", `"two"`, "1")
 
+	// The migration of the help text, after the trial runs above.
+	run(shell.ExitOK, "stop its writes, copy to an empty bucket", "copy", "--help")
+	_, err = c.Delete(ctx, "old", "k99")
+	require.NoError(t, err)
+	run(shell.ExitOK, "new", "buckets", "drop", "new", "--yes")
+	run(shell.ExitOK, "copied 10 keys", "copy", "old", "new", "--prefix", "k99")
+	_, err = c.Get(ctx, "new", "k99")
+	assert.ErrorIs(t, err, client.ErrNotFound)
+
 	put("documents", "d", `{"b": 2, "a": 1}`, beside)
 	for rule, flag := range map[string]string{
 		"merge": "--resolve", "lww": "--resolve", "linearizable": "--consistency",

@@ -18,7 +18,8 @@ import (
 
 const leaveHelp = `Decommission the node given by --node: remove it from the ring, and wait until
 it has handed off all its data. You can then stop it and delete its data
-directory.
+directory. If a bucket has keep_changes, first let its polling consumers catch
+up: see docs/api/watch.md#removing-and-replacing-nodes.
 
 The command names the node and asks for confirmation. Use --yes in scripts, and
 in the stop hook of a container that will not be restarted.
