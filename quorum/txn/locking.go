@@ -40,7 +40,13 @@ const (
 
 	// maxLockedBytes limits the larger values that this node's transactions lock at a time. Each is copied for
 	// every replica, by its lock and again by its release, so more would exhaust the memory of the leaders.
-	maxLockedBytes = api.MaxTxnReadBytes
+	// The largest transaction leaves some room for other users.
+	maxLockedBytes = 5 * api.MaxTxnReadBytes / 4
+
+	// maxUnqueuedBytes is the total size of the values up to which a transaction does not wait behind larger
+	// ones for maxLockedBytes. Its request is charged for lockCopies of them instead.
+	maxUnqueuedBytes = 256 << 10
+	lockCopies       = 4
 )
 
 // runWithLocks waits behind this node's other transactions on the same keys, and then makes attempts.
@@ -253,7 +259,9 @@ func (r *lockRound) reserveMeasured(ctx context.Context) {
 	}
 	until := earlier(budget.WaitDeadline(ctx), r.waitUntil)
 	bytes := int64(r.totalSize())
-	if err := r.t.reserveLockedBytes(ctx, until, bytes); err != nil {
+	if bytes <= maxUnqueuedBytes {
+		bytes *= lockCopies
+	} else if err := r.t.reserveLockedBytes(ctx, until, bytes); err != nil {
 		r.failure = request.LimitError(err)
 		return
 	}
@@ -269,18 +277,18 @@ func (t *transaction) reserveLockedBytes(ctx context.Context, until time.Time, b
 		return nil
 	}
 	t.releaseLockedBytes() // transactions that waited for more could otherwise block each other
-	ctx, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	if err := t.m.lockedBytes.Acquire(ctx, t.user, bytes); err != nil {
+	release, err := t.m.lockedBytes.Hold(ctx, until, t.user, bytes)
+	if err != nil {
 		return err
 	}
+	t.endHold = release
 	t.lockedBytes = bytes
 	return nil
 }
 
 func (t *transaction) releaseLockedBytes() {
 	if t.lockedBytes > 0 {
-		t.m.lockedBytes.Release(t.lockedBytes)
+		t.endHold()
 		t.lockedBytes = 0
 	}
 }

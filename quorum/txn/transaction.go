@@ -48,8 +48,9 @@ type transaction struct {
 	// baseMemory is how many bytes request.Memory held at the start.
 	baseMemory int64
 
-	// lockedBytes is its part of maxLockedBytes.
+	// lockedBytes is its part of maxLockedBytes, which endHold returns.
 	lockedBytes int64
+	endHold     func()
 
 	// references counts the call of Transact, and the cleanups that it has started.
 	references atomic.Int32
