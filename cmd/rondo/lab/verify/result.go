@@ -69,13 +69,16 @@ func historyLengthProblems(r check.Report) []string {
 }
 
 // Verdict returns "PASS", "FAIL: …" with the number of violations, or "INCONCLUSIVE: …" with the
-// reasons.
+// reasons. A pass that depends on check.Report.PossibleLosses says so.
 func (r *Result) Verdict() string {
 	switch n := len(r.Report.Violations); {
 	case n > 0:
 		return "FAIL: " + humanize.Plural(n, "violation")
 	case len(r.Problems) > 0:
 		return "INCONCLUSIVE: " + strings.Join(r.Problems, "; ")
+	case len(r.Report.PossibleLosses) > 0:
+		first := r.Report.PossibleLosses[0]
+		return fmt.Sprintf("PASS only if a node has lost data during the run: key %q: %s, but that write was never acknowledged", first.Key, first.Detail)
 	}
 	return "PASS"
 }

@@ -238,3 +238,8 @@ func TestInconclusive(t *testing.T) {
 		})
 	}
 }
+
+func TestVerdictNamesAPossibleLoss(t *testing.T) {
+	result := Result{Report: check.Report{PossibleLosses: []check.Violation{{Key: "k"}}}}
+	assert.Contains(t, result.Verdict(), `only if a node has lost data during the run: key "k"`)
+}
