@@ -272,7 +272,7 @@ func TestUpgradeWithoutCommonProtocol(t *testing.T) {
 }
 
 func TestSafeToStopWaitsForIndexBuilds(t *testing.T) {
-	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"cluster 3 spare=1", "start n4"}, func(t *testing.T, a *apiTest) {
 		for i := range 20 {
 			a.ok("n1", http.MethodPut, fmt.Sprint("kv/tasks/", i, "?w=all"), `{"team":1}`)
 		}
@@ -289,6 +289,7 @@ func TestSafeToStopWaitsForIndexBuilds(t *testing.T) {
 		assert.Equal(t, http.StatusConflict, refusal.Status)
 		assert.Contains(t, refusal.Body, "n3 is building the index team of bucket tasks")
 		a.ok("n1", http.MethodGet, "cluster/safe-to-stop?node=n3", "")
+		a.ok("n1", http.MethodGet, "cluster/safe-to-stop?node=n4", "") // it owns nothing
 
 		resumeBuild()
 		a.do("wait 2m")

@@ -55,6 +55,7 @@ type topologyDataAdapter struct {
 	*antientropy.Repairer
 	store    *storage.Store
 	buckets  *bucket.Registry
+	layout   func() *ring.Layout
 	nodeName func(ring.NodeID) string
 }
 
@@ -75,13 +76,29 @@ func (d topologyDataAdapter) StopRisks(node ring.NodeID) []string {
 	if node == d.store.NodeID() && d.store.LacksJournal() {
 		risks = append(risks, "its journal was deleted, and is not restored yet, so a stop would lose recent writes: check its disk")
 	}
-	if node != d.store.NodeID() {
-		// This replica answers no query of such an index, and an upgrade may make the stopped one rebuild it too.
-		d.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
+	// This replica answers no query of such an index, and an upgrade may make the stopped one rebuild it too.
+	d.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
+		if d.sharesKeysWith(node, bucket) {
 			risks = append(risks, fmt.Sprintf("%s is building the index %s of bucket %s (%d of %d keys): wait until it has finished", d.nodeName(d.store.NodeID()), fields.Quote(index), ring.BucketName(bucket), done, keys))
-		})
-	}
+		}
+	})
 	return risks
+}
+
+// sharesKeysWith reports whether this node and a different one own a common partition of a bucket.
+func (d topologyDataAdapter) sharesKeysWith(other ring.NodeID, bucketID string) bool {
+	self := d.store.NodeID()
+	layout := d.layout()
+	if layout == nil || other == self {
+		return false
+	}
+	n := d.buckets.Get(bucketID).N
+	for partition := range layout.Partitions() {
+		if layout.Owns(self, partition, n) && layout.Owns(other, partition, n) {
+			return true
+		}
+	}
+	return false
 }
 
 // DiskSize returns the size of the volume in bytes; 0 = unknown.
