@@ -59,7 +59,7 @@ type watchStream struct {
 	resumeToken    string    // all changes before this position have been sent
 	sentSinceToken bool      // keys or "more" have been sent since the token last advanced
 	lastHeartbeat  time.Time // when the stream was last caught up, or last repeated its token
-	blockedSince   time.Time // the first failure since it was last caught up; zero if there was none
+	blockedSince   time.Time // the first of an unbroken series of failures to catch up, or zero
 
 	pending   []string          // keys that have changed, and are still to be read and sent
 	retry     pacing.Backoff    // between attempts to read pending keys
