@@ -117,6 +117,9 @@ func (in *GrantsInput) readRequest(c *call.Call) error {
 		if in.expires.Before(c.Now()) {
 			return problem.Invalid("expires %s is in the past", in.expires.Format(time.RFC3339))
 		}
+		if in.expires.UTC().Year() > 9999 { // no response could show it
+			return problem.Invalid("expires is after the year 9999 in UTC: omit it if the user never expires")
+		}
 	}
 	in.passwordHash = body.PasswordHash
 	return in.UserInput.readRequest(c)
@@ -272,7 +275,11 @@ func (s *Service) updateUserList(ctx context.Context, update func(*auth.List) (*
 		if err != nil {
 			return nil, err
 		}
-		return users.Encode(), nil
+		encoded := users.Encode()
+		if _, err := auth.Decode(encoded); err != nil { // it would take every node out of service
+			return nil, err
+		}
+		return encoded, nil
 	})
 }
 
