@@ -31,7 +31,7 @@ const bucketsExamples = `  rondo buckets
   rondo buckets drop sessions`
 
 const bucketListHelp = `List the buckets that have keys or settings, with their settings and their
-approximate key count.`
+approximate key count. For the size of a bucket in bytes, measure its export.`
 
 const bucketListExamples = `  rondo buckets list -o json`
 

@@ -53,7 +53,7 @@ func TestLeave(t *testing.T) {
 	stdout, stderr, code := rondo(t, tell(t, y), "", "leave", "--yes")
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Equal(t, []string{`{"remove":["a4"]}`}, y.posted)
-	want := "n4 is leaving the ring: about 1.2 GiB to hand off, with ring 8.\nn4 has left: it is not in ring 10, and has handed off all its data. You can stop it permanently.\n"
+	want := "n4 is leaving the ring: about 1.2 GiB to hand off, with ring 8.\nn4 has left: it is not in ring 10, and has handed off all its data. You can stop it permanently, once any consumers of buckets with keep_changes have caught up.\n"
 	assert.Equal(t, want, stdout)
 	has(t, "progress", stderr, "Ring 8, transferring for 1s: n4 leaves; 1 % of 100 B moved. Waiting: n1: receiving new partitions.",
 		"n4 is no longer a member, and is still verifying the handoff: n4 still holds 3 partitions\n",

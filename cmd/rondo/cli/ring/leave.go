@@ -235,7 +235,7 @@ func (d *decommission) checkHandoff(self *api.Node, ring *api.Ring) (done bool, 
 		return true, d.printf("%s is not a member of the ring: there is nothing to leave.\n", d.name)
 	}
 	if verifiedForCurrentOwners {
-		return true, d.printf("%s has left: it is not in ring %d, and has handed off all its data. You can stop it permanently.\n", d.name, ring.Ring)
+		return true, d.printf("%s has left: it is not in ring %d, and has handed off all its data. You can stop it permanently, once any consumers of buckets with keep_changes have caught up.\n", d.name, ring.Ring)
 	}
 
 	d.ringVersion = ring.Ring

@@ -13,8 +13,8 @@ import (
 
 const copyHelp = `Copy the keys of a bucket to another bucket, with all their versions and expiry
 times. Use it to change a setting that is fixed once a bucket has keys, such as
-n. Configure the new bucket first; otherwise it gets the settings of the old
-one.
+n. Configure the new bucket first, and repeat the settings that it should keep,
+such as ttl: it gets those of the old bucket only if it has none of its own.
 
 A key that has no value in NEW is written, even if it was deleted there. A key
 that has different values or a different expiry time in NEW is skipped, unless
