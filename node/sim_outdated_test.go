@@ -93,3 +93,11 @@ func TestMemberThatCannotDecodeTheLayout(t *testing.T) {
 		})
 	}
 }
+
+func TestUserThatCouldNotBeShownIsRefused(t *testing.T) {
+	withAPI(t, []string{"secret", "cluster 1"}, func(t *testing.T, a *apiTest) {
+		response := a.call("n1", http.MethodPost, "users/late", `{"grants":["observe"],"expires":"9999-12-31T23:59:59-23:00"}`)
+		assert.Equal(t, http.StatusBadRequest, response.Status)
+		a.ok("n1", http.MethodGet, "users", "")
+	})
+}

@@ -22,6 +22,7 @@ var (
 	binary   = flag.String("binary", "", "test this program instead of building one")
 	clients  = flag.Int("clients", 500, "the number of clients in a burst")
 	combine  = flag.Bool("combine", false, "run all rows, with one burst of all behaviors instead of one for each")
+	asAdmin  = flag.Bool("admin", false, "send all bursts without a user's share of the limits")
 	patience = flag.Duration("patience", 6*time.Second, "when fast clients disconnect; the default outlasts a request's timeout")
 )
 
@@ -127,6 +128,9 @@ func runSelected(t *testing.T, name string, test func(*testing.T)) {
 // testCell sends one burst, and returns the highest resident memory of a node in MiB. That includes
 // what the node has kept from earlier cells.
 func testCell(t *testing.T, c *cluster, r row, b behavior) int {
+	if *asAdmin {
+		r.traits |= unshared
+	}
 	if !c.isUsable {
 		c.recreate(t)
 	}
@@ -162,7 +166,9 @@ func testCell(t *testing.T, c *cluster, r row, b behavior) int {
 			return memoryLimit >> 20
 		}
 	}
-	assert.Empty(t, light.failures[:min(3, len(light.failures))], "the first failures of the light client")
+	if r.traits&unshared == 0 { // only shares protect it
+		assert.Empty(t, light.failures[:min(3, len(light.failures))], "the first failures of the light client")
+	}
 	for outcome, example := range examples {
 		assert.Contains(t, acceptable, outcome, example)
 	}

@@ -218,7 +218,7 @@ func (c *cluster) probe(t *testing.T, r row) error {
 // burst connects count clients, and then lets each send one request at the same moment.
 func (c *cluster) burst(t *testing.T, r row, b behavior, count int, patience time.Duration) []result {
 	user := c.heavy
-	if r.traits&needsAdmin != 0 {
+	if r.traits&(needsAdmin|unshared) != 0 {
 		user = c.operator
 	}
 	// Clients share large requests, which bounds both the stored data and the time to sign them.
