@@ -29,7 +29,7 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 		return nil, message.NewRefusal("this node is starting, and may not have the current bucket settings yet")
 	}
 	if appliesSettings && h.node.NeedsUpgrade() {
-		return nil, message.NewRefusal("this node needs an upgrade, and does not have the current bucket settings")
+		return nil, errNeedsUpgrade
 	}
 	switch op {
 	case peer.OpCoordinate, peer.OpLock, peer.OpFinishTxn:

@@ -85,6 +85,11 @@ func TestMemberThatCannotDecodeTheLayout(t *testing.T) {
 				assert.Equal(t, http.StatusConflict, a.call("n1", http.MethodGet, "cluster/safe-to-stop?node=n2", "").Status)
 				a.ok("n3", http.MethodGet, "cluster/safe-to-stop?node=n3", "")
 				writeKeys()
+				a.ok("n1", http.MethodPut, "kv/b/later", "1")
+				a.do("wait 2m")
+				repaired, _, err := a.s.hosts[2].running().store.Get(ring.NewKey("b", "later"))
+				require.NoError(t, err)
+				assert.Empty(t, repaired, "n3 must merge nothing under its outdated settings")
 
 				a.s.configureNode = nil
 				a.do("drain n3", "wait 20s", "start n3", "wait 1m")
