@@ -272,7 +272,7 @@ func TestUpgradeWithoutCommonProtocol(t *testing.T) {
 }
 
 func TestSafeToStopWaitsForIndexBuilds(t *testing.T) {
-	withAPI(t, []string{"cluster 3 spare=1", "start n4"}, func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"cluster 4", "must remove n4", "settled n1 n2 n3"}, func(t *testing.T, a *apiTest) {
 		for i := range 20 {
 			a.ok("n1", http.MethodPut, fmt.Sprint("kv/tasks/", i, "?w=all"), `{"team":1}`)
 		}

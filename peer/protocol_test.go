@@ -25,7 +25,7 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	require.Equal(t, versionRange{6, 10}, mine)
+	require.Equal(t, versionRange{6, 11}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64

@@ -3,8 +3,8 @@ package quorum
 import (
 	"context"
 
-	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/replica"
+	"github.com/rondodb/rondo/quorum/request"
 )
 
 // Some writes read the object that they replace, which may be far larger than their request. They reserve

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -18,6 +19,7 @@ func TestMergeIntoALargeObjectWaitsForMemory(t *testing.T) {
 		cfg := small(t, memdisk.New())
 		cfg.WriteBuffer = 16 << 20
 		s := mustOpen(t, cfg)
+		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlasts Close
 		defer mustClose(t, s)
 		sibling, _ := vclock.Object{}.Put(99, vclock.Object{}.Clock, vclock.Sibling{Time: 1, Tombstone: true})
 		var writes []Write
