@@ -34,9 +34,9 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	}{
 		{theirs: versionRange{5, 5}, upgrade: "theirs"},
 		{theirs: versionRange{1, 6}, version: 6},
-		{theirs: versionRange{1, 11}, version: 10},
+		{theirs: versionRange{1, 12}, version: 11},
 		{theirs: versionRange{6, 6}, version: 6},
-		{theirs: versionRange{11, 12}, upgrade: "mine"},
+		{theirs: versionRange{12, 13}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{
