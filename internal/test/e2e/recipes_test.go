@@ -167,7 +167,7 @@ var scenarios = map[string]scenario{
 	"Enable TLS on a running cluster": {members: 3, wantOwners: []string{"n1", "n2", "n3"}, check: (*recipeEnv).checkSecretRequired, allowedFailures: 6},
 	"Rotate the cluster secret":       {members: 3, secured: true, wantOwners: []string{"n1", "n2", "n3"}, check: (*recipeEnv).checkSecretRotated},
 	"Add a node":                      {members: 3, spare: []string{"n4", "n5"}, wantOwners: []string{"n1", "n2", "n3", "n4", "n5"}},
-	"Remove a node":                   {members: 4, wantOwners: []string{"n1", "n2", "n3"}, check: func(env *recipeEnv) { env.checkStopped("n4") }, allowedFailures: 1},
+	"Remove a node":                   {members: 4, wantOwners: []string{"n1", "n2", "n3"}, check: func(env *recipeEnv) { env.checkStopped("n4") }, allowedFailures: 1, drainDelay: "5s"},
 	"Replace a dead node": {
 		members: 3, setup: func(env *recipeEnv) { env.kill("n3") },
 		wantOwners: []string{"n1", "n2", "n3"}, allowedFailures: 8,
