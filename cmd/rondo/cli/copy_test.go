@@ -105,7 +105,7 @@ func TestCopy(t *testing.T) {
 	require.NoError(t, err)
 	run(shell.ExitOK, "new", "buckets", "drop", "new", "--yes")
 	run(shell.ExitOK, "copied 10 keys", "copy", "old", "new", "--prefix", "k99")
-	run(shell.ExitNotFound, "k99", "get", "new", "k99")
+	run(shell.ExitNotFound, "never written", "get", "new", "k99")
 
 	put("documents", "d", `{"b": 2, "a": 1}`, beside)
 	for rule, flag := range map[string]string{
