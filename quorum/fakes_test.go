@@ -295,9 +295,12 @@ func (n *memNode) serving() *Coordinator {
 func (c *cluster) close() {
 	for _, n := range c.nodes {
 		n.coordinator.Close()
+	}
+	// A message that is still on its way can start a sync in any store.
+	c.group.Wait()
+	for _, n := range c.nodes {
 		n.store.background.Wait()
 	}
-	c.group.Wait()
 }
 
 // saveLog writes all that was logged. The cluster must be closed.
