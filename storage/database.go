@@ -14,7 +14,6 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/pacing"
@@ -53,10 +52,9 @@ type database struct {
 	cache   *cache.Cache
 	stripes [stripeCount]stripe
 
-	// readLimiters are semaphores that limit concurrent disk reads, indexed by size class.
-	readLimiters [sizeSmall]chan struct{}
-
-	rewrites *semaphore.Weighted // see maxRewrittenBytes
+	// These limit the large objects and hints that are in memory. See large_objects.go.
+	largeReads    largeObjectLimit
+	largeRewrites largeObjectLimit
 
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
 	partitions atomic.Int64
@@ -79,22 +77,19 @@ type database struct {
 
 func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache, volume *diskReserve) *database {
 	return &database{
-		dir:         dir,
-		volume:      volume,
-		log:         cfg.Logger,
-		clock:       cfg.Now,
-		writeBuffer: cfg.WriteBuffer,
-		slowScan:    cfg.SlowScan,
-		cache:       objectCache,
-		readLimiters: [...]chan struct{}{
-			sizeUnknown: make(chan struct{}, 4),
-			sizeLarge:   make(chan struct{}, 2),
-		},
-		rewrites: semaphore.NewWeighted(maxRewrittenBytes),
-		failure:  failureState{reports: make(chan *BrokenError, 1)},
-		large:    largeBatches{written: pacing.NewSignal()},
-		refs:     newRefCount(),
-		closing:  make(chan struct{}),
+		dir:           dir,
+		volume:        volume,
+		log:           cfg.Logger,
+		clock:         cfg.Now,
+		writeBuffer:   cfg.WriteBuffer,
+		slowScan:      cfg.SlowScan,
+		cache:         objectCache,
+		largeReads:    newLargeObjectLimit(),
+		largeRewrites: newLargeObjectLimit(),
+		failure:       failureState{reports: make(chan *BrokenError, 1)},
+		large:         largeBatches{written: pacing.NewSignal()},
+		refs:          newRefCount(),
+		closing:       make(chan struct{}),
 	}
 }
 
@@ -162,7 +157,6 @@ func (d *database) readObject(key ring.Key, dbKey []byte) (value, object []byte,
 	if err != nil {
 		return nil, nil, 0, err
 	}
-	d.stripeOf(key).sizeClass.Store(sizeClassOf(value))
 	if value == nil {
 		return nil, nil, 0, nil
 	}
@@ -174,25 +168,20 @@ func (d *database) readObject(key ring.Key, dbKey []byte) (value, object []byte,
 	return value, object, digest, nil
 }
 
-// loadValue returns the stored form of an object from the cache or from disk, without filling the
-// cache. The result is empty if the key does not exist, and may reuse buf. The caller holds the
-// key's stripe. beforeDisk is called unless the object is cached.
-func (d *database) loadValue(buf []byte, key ring.Key, dbKey []byte, beforeDisk func()) ([]byte, error) {
-	if value, ok := d.cache.Get(buf[:0], key.Token, dbKey); ok {
-		if len(value) <= record.DigestLen {
-			return value[:0], nil
-		}
-		return value, nil
+// cachedValue returns the stored form of an object if it is cached. The result is empty if the key does not
+// exist, and may reuse buf. The caller holds the key's stripe.
+func (d *database) cachedValue(buf []byte, key ring.Key, dbKey []byte) (value []byte, ok bool) {
+	value, ok = d.cache.Get(buf[:0], key.Token, dbKey)
+	if !ok {
+		return buf[:0], false
 	}
-	beforeDisk()
-	value, _, _, err := d.readObject(key, dbKey)
-	if value == nil {
-		return buf[:0], err
+	if len(value) <= record.DigestLen {
+		return value[:0], true
 	}
-	return value, nil
+	return value, true
 }
 
-// decodeValue decodes a result of loadValue. The object is empty if value is.
+// decodeValue decodes the stored form of an object. The object is empty if value is.
 func (d *database) decodeValue(key ring.Key, value []byte) (vclock.Object, error) {
 	if len(value) == 0 {
 		return vclock.Object{}, nil
@@ -207,7 +196,11 @@ func (d *database) decodeValue(key ring.Key, value []byte) (vclock.Object, error
 // loadObject reads and decodes an object, which is empty if the key does not exist. The caller holds
 // the key's stripe.
 func (d *database) loadObject(key ring.Key) (vclock.Object, error) {
-	value, err := d.loadValue(nil, key, record.AppendDataKey(nil, key), func() {})
+	dbKey := record.AppendDataKey(nil, key)
+	if value, ok := d.cachedValue(nil, key, dbKey); ok {
+		return d.decodeValue(key, value)
+	}
+	value, _, _, err := d.readObject(key, dbKey)
 	if err != nil {
 		return vclock.Object{}, err
 	}

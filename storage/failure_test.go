@@ -294,7 +294,8 @@ func TestReadErrorDuringSuspend(t *testing.T) {
 		cfg := small(t, live)
 		s := mustOpen(t, cfg)
 		fillToDamage(t, s)
-		time.Sleep(time.Minute) // until nothing is compacted
+		time.Sleep(time.Minute)             // until nothing is compacted
+		s.ReadSize(testKey(1), largeObject) // opens the table, so that the read of the object gets the error
 		var first, again atomic.Bool
 		defer live.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
 			switch {

@@ -117,6 +117,14 @@ func (h *HintStore) HintedSize(key ring.Key) int {
 	return max(0, h.largeBytes[key.Token])
 }
 
+// sizeToReserve is HintedSize, but lets only a few hints be loaded at a time while their sizes are unknown.
+func (h *HintStore) sizeToReserve(key ring.Key) int {
+	if !h.counted.Load() {
+		return max(h.HintedSize(key), maxLargeObjectBytes/4)
+	}
+	return h.HintedSize(key)
+}
+
 func (h *HintStore) addLargeBytes(key ring.Key, delta int) {
 	h.largeMu.Lock()
 	defer h.largeMu.Unlock()

@@ -123,6 +123,8 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 	if err := h.groups.checkGeneration(key.Bucket); err != nil {
 		return fmt.Errorf("store hint: %w", err)
 	}
+	reserved := h.db.largeRewrites.acquire(h.sizeToReserve(key))
+	defer h.db.largeRewrites.release(reserved)
 	oldHint, err := h.db.readRecord(dbKey)
 	if err != nil {
 		return err
@@ -216,13 +218,14 @@ func (h *HintStore) mergeHint(key ring.Key, dbKey, oldHint []byte, created int64
 }
 
 // MergedHintedObject returns the merge of the objects that the hints for all targets carry for a
-// key, or nil and
-// 0. It ignores hints that refer to this node's replica. The caller owns the bytes.
+// key, or nil and 0. It ignores hints that refer to this node's replica. The caller owns the bytes.
 func (h *HintStore) MergedHintedObject(key ring.Key) (object []byte, digest uint64, err error) {
 	if !h.db.refs.acquire() {
 		return nil, 0, ErrClosed
 	}
 	defer h.db.refs.release()
+	reserved := h.db.largeReads.acquire(h.sizeToReserve(key))
+	defer h.db.largeReads.release(reserved)
 
 	merged, err := h.mergeHintedObjects(key)
 	if err != nil || merged.Empty() {

@@ -3,7 +3,6 @@ package storage
 import (
 	"fmt"
 	"runtime"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -14,42 +13,6 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/storage/record"
 )
-
-// Objects that are or may be large are read only a few at a time. Small ones do not wait for them.
-func TestLargeReadsAreLimited(t *testing.T) {
-	c := Config{Dir: t.TempDir(), CacheBytes: -1}
-	s := mustOpen(t, c)
-	small, large := testKey(1), testKey(2)
-	mustPut(t, s, small, "x")
-	mustPut(t, s, large, strings.Repeat("x", largeObject))
-	waits := func(size int32) {
-		t.Helper()
-		end := s.db.acquireReadSlot(s.db.stripeOf(large))
-		assert.Len(t, s.db.readLimiters[size], 1, "a large read must hold a slot of size class %d", size)
-		end()
-		assert.Empty(t, s.db.readLimiters[size], "a read that has ended keeps its turn")
-	}
-	get := func(n int) {
-		t.Helper()
-		_, _, err := s.Get(testKey(n))
-		require.NoError(t, err)
-	}
-	waits(sizeLarge)
-	mustClose(t, s)
-
-	s = mustOpen(t, c)
-	defer func() { mustClose(t, s) }()
-	waits(sizeUnknown)
-	get(1)
-	get(2)
-	waits(sizeLarge)
-	for _, turns := range s.db.readLimiters { // as many as may are being read
-		for range cap(turns) {
-			turns <- struct{}{}
-		}
-	}
-	get(1)
-}
 
 // An open table uses about as much memory as its index and filter, even if these are large because
 // its records are small or compress well.

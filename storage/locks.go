@@ -17,24 +17,6 @@ const stripeCount = 4096
 type stripe struct {
 	pacing.Mutex
 	generation atomic.Uint64 // counts finished writes; see database.cache
-	sizeClass  atomic.Int32  // of the object last read or written; see database.acquireReadSlot
-}
-
-// largeObject is the size in bytes from which concurrent reads are limited.
-const largeObject = 1 << 20
-
-// The size classes of objects. They index database.readLimiters.
-const (
-	sizeUnknown int32 = iota // nothing was read or written since the start
-	sizeLarge
-	sizeSmall
-)
-
-func sizeClassOf(value []byte) int32 {
-	if len(value) >= largeObject {
-		return sizeLarge
-	}
-	return sizeSmall
 }
 
 // stripeOf returns the stripe of a key.
@@ -89,24 +71,6 @@ func (d *database) drainWrites(from, to int) {
 		stripe.Lock()
 		//lint:ignore SA2001 the lock is taken only to wait for its current owner
 		stripe.Unlock()
-	}
-}
-
-// acquireReadSlot waits until an object of this stripe may be read from disk. It bounds the memory that
-// concurrent reads of large objects use. An object's size is known only after the read, so the size
-// of the stripe's previous object serves as an estimate.
-func (d *database) acquireReadSlot(stripe *stripe) (release func()) {
-	for {
-		sizeClass := stripe.sizeClass.Load()
-		if sizeClass == sizeSmall {
-			return func() {}
-		}
-		limiter := d.readLimiters[sizeClass]
-		limiter <- struct{}{}
-		if stripe.sizeClass.Load() == sizeClass {
-			return func() { <-limiter }
-		}
-		<-limiter // another reader has updated the estimate
 	}
 }
 
