@@ -123,7 +123,8 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 		return
 	}
 
-	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, writes, updates, progress) })
+	pending := slices.Clone(writes)
+	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, pending, updates, progress) })
 	if !started {
 		for _, w := range writes {
 			w.firstRound.cohort.Leave()
@@ -142,7 +143,8 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 
 // updateInSteps stores and sends the writes of a batch. That takes one step, unless they replace large
 // values: reading all of those could take so long that no write would be acknowledged. It refuses the
-// writes that are left after a third of the time.
+// writes that are left after a third of the time. It clears both slices as it goes, because the objects
+// of a write are no longer charged once that has its quorum.
 func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, updates []storage.Write, progress *batchProgress) {
 	deadline, _ := ctx.Deadline()
 	progress.lastStart = time.Now().Add(time.Until(deadline) / 3)
@@ -163,6 +165,8 @@ func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, 
 			w.replicateUpdate(ctx, &w.firstRound, updates[i].Object, updates[i].Err, out)
 		}
 		out.flush()
+		clear(writes[:count])
+		clear(updates[:count])
 		writes = writes[count:]
 		updates = updates[count:]
 	}
