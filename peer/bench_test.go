@@ -79,7 +79,7 @@ func overPeer(b *testing.B, secured bool) map[string]func() error {
 		"read-1KB": func() error {
 			done := results.Get().(chan error)
 			defer results.Put(done)
-			client.Read(ctx, idB, 1, key, message.WholeObject, func(_ message.ReadResult, err error) { done <- err })
+			client.Read(ctx, idB, 1, key, message.ReadMode{}, func(_ message.ReadResult, err error) { done <- err })
 			return <-done
 		},
 	}

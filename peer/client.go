@@ -129,12 +129,7 @@ func (c *Client) getOrCreateLink(id ring.NodeID) *link {
 // returned does not cancel the request.
 func (c *Client) Read(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode, done func(message.ReadResult, error)) {
 	r := request{op: OpRead, ringVersion: ringVersion, hasKey: true, key: key, call: call{onRead: done}}
-	switch mode {
-	case message.DigestOnly:
-		r.flags = flagDigestOnly
-	case message.ObjectIfSmall:
-		r.flags = flagIfSmall
-	}
+	r.flags, r.body = encodeReadMode(mode)
 	if _, err := c.sendRequest(ctx, to, &r); err != nil {
 		done(message.ReadResult{}, err)
 	}

@@ -74,7 +74,7 @@ func TestCalls(t *testing.T) {
 		}
 	}
 	got := make(chan string, 1)
-	client.Read(ctx, idB, 7, ring.NewKey("b", "cached"), message.DigestOnly,
+	client.Read(ctx, idB, 7, ring.NewKey("b", "cached"), message.ReadMode{DigestOnly: true},
 		func(result message.ReadResult, err error) {
 			got <- fmt.Sprint(result.Object, result.Digest, result.StableTimestamp, err)
 		})

@@ -64,7 +64,7 @@ func TestHelloRefusals(t *testing.T) {
 		{"cluster name", func(c *Config) { c.Cluster = "other" }, idB, `belongs to cluster \"test\", not \"other\"`},
 		{"cluster identity", func(c *Config) { c.ClusterID = func() string { return "two" } }, idB, "another cluster of the same name"},
 		{"node", func(*Config) {}, "cccc", "expects another node (cccc)"},
-		{"version", func(c *Config) { c.versions = versionRange{12, 13} }, idB, "speaks protocol versions 6 to 11, not 12 to 13: upgrade node " + string(idA)},
+		{"version", func(c *Config) { c.versions = versionRange{13, 14} }, idB, "speaks protocol versions 6 to 12, not 13 to 14: upgrade node " + string(idA)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var onServer, onClient journal
@@ -267,7 +267,7 @@ func TestBrokenRequests(t *testing.T) {
 	nc, err := net.Dial("tcp", server.Addr().String())
 	require.NoError(t, err)
 	defer nc.Close()
-	nc.Write(request(OpRead, 0x80, "\x01\x01ab"))
+	nc.Write(request(OpWrite, 0x80, "\x01\x01ab"))
 	h, err := readHello(nc)
 	require.NoError(t, err)
 	require.Empty(t, h.refusal)

@@ -27,7 +27,8 @@ const (
 	flagSync                   // OpWrite: respond once it is on disk
 	flagRepair                 // OpWrite: repairs this replica; accepted even if client writes are not
 	flagMultipart              // OpWrite, OpWriteBatch: the payload is a Multipart
-	flagIfSmall                // OpRead: see message.ObjectIfSmall
+	flagIfSmall                // OpRead: the limit is message.SmallObject
+	flagLimit                  // OpRead: the limit follows the key, in four bytes
 )
 
 // errFrame marks bytes that are not a frame. The rest of the stream cannot be trusted.

@@ -38,6 +38,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Exact("dirty digest", dirtyDigest, encodeReadReply(dirtyDigest), parseReadReply),
 		golden.Exact("size instead of the object", sizeOnly, encodeReadReply(sizeOnly), parseReadReply),
 		golden.Constant("flag if-small", flagIfSmall),
+		golden.Constant("flag limit", flagLimit),
 		golden.Exact("error", failure, appendWireError(nil, failure), parseWireError),
 		golden.Constant("outcomes", outcomes[:6]),
 		golden.Constant("flag reply", flagReply),

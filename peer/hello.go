@@ -17,7 +17,7 @@ import (
 // node. Versions 1 to 5 were never released.
 const (
 	ProtocolMin = 6
-	ProtocolMax = 11
+	ProtocolMax = 12
 )
 
 // ProtocolExpiryMarkers is the first protocol version in which objects may have expiry markers. Like
@@ -32,11 +32,12 @@ const ProtocolIndexEntries = 8
 // departures.
 const ProtocolChangeLogs = 9
 
-// ProtocolReadLimits is the first protocol version in which a read can limit the size of its response.
+// ProtocolReadLimits is the first protocol version in which a batch or a scan can limit the size of its response.
 const ProtocolReadLimits = 10
 
-// ProtocolFallbackLimits is the first protocol version in which a read from a fallback replica can do so too.
-const ProtocolFallbackLimits = 11
+// ProtocolObjectLimits is the first protocol version in which every request for one object can have any limit.
+// Versions 10 and 11 know only message.SmallObject, and only in some requests.
+const ProtocolObjectLimits = 12
 
 // next is "1" in a test build that poses as the following release, to test rolling upgrades:
 // go build -ldflags "-X github.com/rondodb/rondo/peer.next=1".

@@ -16,8 +16,9 @@ type job struct {
 	server *Server
 	conn   *serverConn
 	header
-	deadline   int64    // nanoseconds on the server's clock
-	key        ring.Key // for OpRead and OpWrite
+	deadline   int64            // nanoseconds on the server's clock
+	key        ring.Key         // for OpRead and OpWrite
+	readMode   message.ReadMode // for OpRead
 	payload    []byte
 	buffer     []byte                     // holds a payload that the handler does not keep
 	memory     budget.Share               // the payload's share of Config.MaxInFlight
@@ -88,7 +89,7 @@ func (j *job) run() {
 
 	switch j.op {
 	case OpRead:
-		result, err := s.config.Handler.Read(c.from, j.ringVersion, j.key, j.readMode())
+		result, err := s.config.Handler.Read(c.from, j.ringVersion, j.key, j.readMode)
 		j.finish(func() { c.respondRead(j.header, result, err, false) })
 	case OpWrite:
 		sync := j.flags&flagSync != 0

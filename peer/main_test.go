@@ -45,7 +45,7 @@ func (h *handler) Read(_ ring.NodeID, _ uint64, key ring.Key, mode message.ReadM
 	if h.read == nil {
 		return message.ReadResult{StableTimestamp: h.mark}, nil
 	}
-	object, digest, err := h.read(key, mode == message.DigestOnly)
+	object, digest, err := h.read(key, mode.DigestOnly)
 	return message.ReadResult{Object: object, Digest: digest, StableTimestamp: h.mark}, err
 }
 
@@ -143,7 +143,7 @@ func read(ctx context.Context, c *Client, key ring.Key) ([]byte, uint64, error) 
 		err    error
 	}
 	got := make(chan result, 2)
-	c.Read(ctx, idB, 7, key, message.WholeObject, func(read message.ReadResult, err error) {
+	c.Read(ctx, idB, 7, key, message.ReadMode{}, func(read message.ReadResult, err error) {
 		got <- result{read.Object, read.Digest, err}
 	})
 	r := <-got

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"math"
 	"strconv"
 	"unicode/utf8"
 
@@ -78,7 +79,7 @@ func (o Op) isLongPoll() bool { return o == OpChanges }
 func allowedFlags(o Op) byte {
 	switch o {
 	case OpRead:
-		return flagDigestOnly | flagIfSmall
+		return flagDigestOnly | flagIfSmall | flagLimit
 	case OpWrite:
 		return flagSync | flagRepair | flagMultipart
 	case OpWriteBatch:
@@ -87,15 +88,34 @@ func allowedFlags(o Op) byte {
 	return 0
 }
 
-// readMode returns the mode of an OpRead.
-func (h *header) readMode() message.ReadMode {
-	switch {
-	case h.flags&flagDigestOnly != 0:
-		return message.DigestOnly
-	case h.flags&flagIfSmall != 0:
-		return message.ObjectIfSmall
+// encodeReadMode returns the flags of an OpRead, and the bytes that follow its key.
+func encodeReadMode(mode message.ReadMode) (flags byte, rest []byte) {
+	if mode.DigestOnly {
+		flags = flagDigestOnly
 	}
-	return message.WholeObject
+	switch mode.Limit {
+	case 0:
+		return flags, nil
+	case message.SmallObject:
+		return flags | flagIfSmall, nil
+	}
+	return flags | flagLimit, binary.BigEndian.AppendUint32(nil, uint32(min(mode.Limit, math.MaxInt32)))
+}
+
+// parseReadMode reverses encodeReadMode.
+func parseReadMode(flags byte, rest []byte) (message.ReadMode, error) {
+	mode := message.ReadMode{DigestOnly: flags&flagDigestOnly != 0}
+	if flags&flagIfSmall != 0 {
+		mode.Limit = message.SmallObject
+	}
+	if flags&flagLimit == 0 && len(rest) == 0 {
+		return mode, nil
+	}
+	if flags&flagLimit == 0 || len(rest) != 4 {
+		return message.ReadMode{}, errMessage
+	}
+	mode.Limit = int(min(binary.BigEndian.Uint32(rest), math.MaxInt32))
+	return mode, nil
 }
 
 // errMessage marks a payload that is not valid for its op.

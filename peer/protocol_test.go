@@ -25,7 +25,7 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	require.Equal(t, versionRange{6, 11}, mine)
+	require.Equal(t, versionRange{6, 12}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64
@@ -34,9 +34,9 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	}{
 		{theirs: versionRange{5, 5}, upgrade: "theirs"},
 		{theirs: versionRange{1, 6}, version: 6},
-		{theirs: versionRange{1, 12}, version: 11},
+		{theirs: versionRange{1, 13}, version: 12},
 		{theirs: versionRange{6, 6}, version: 6},
-		{theirs: versionRange{12, 13}, upgrade: "mine"},
+		{theirs: versionRange{13, 14}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{

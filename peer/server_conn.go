@@ -162,11 +162,14 @@ func (c *serverConn) handleFrame(f frame) error {
 // handleRead serves a read from memory if possible, and otherwise passes it to a worker.
 func (c *serverConn) handleRead(f frame, deadline int64) error {
 	key, rest, err := parseKey(f.payload)
-	if err != nil || len(rest) != 0 {
+	if err != nil {
 		return errMessage
 	}
-	digestOnly := f.flags&flagDigestOnly != 0
-	result, ok, err := c.server.config.Handler.TryRead(c.from, f.ringVersion, key, digestOnly)
+	mode, err := parseReadMode(f.flags, rest)
+	if err != nil {
+		return err
+	}
+	result, ok, err := c.server.config.Handler.TryRead(c.from, f.ringVersion, key, mode.DigestOnly)
 	if ok || err != nil {
 		c.respondRead(f.header, result, err, true)
 		return nil
@@ -174,6 +177,7 @@ func (c *serverConn) handleRead(f frame, deadline int64) error {
 
 	j := c.server.newJob(c, f, deadline)
 	j.key = key
+	j.readMode = mode
 	c.dispatch(j)
 	return nil
 }

@@ -20,7 +20,7 @@ type echoPeers struct {
 }
 
 func (p *echoPeers) Read(_ context.Context, _ ring.NodeID, _ uint64, _ ring.Key, mode message.ReadMode, done func(message.ReadResult, error)) {
-	if mode == message.DigestOnly {
+	if mode.DigestOnly {
 		done(message.ReadResult{Digest: p.digest}, nil)
 		return
 	}

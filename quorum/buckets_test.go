@@ -159,7 +159,7 @@ func TestReplicasRefuseEndedGenerations(t *testing.T) {
 		_, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All})
 		require.NoError(t, err)
 		local := node.coordinator.Replica()
-		stored, err := local.Read("", node.coordinator.config.Membership.Layout().Version(), key, message.WholeObject)
+		stored, err := local.Read("", node.coordinator.config.Membership.Layout().Version(), key, message.ReadMode{})
 		require.NoError(t, err)
 
 		next := bucket.Generations{Current: 1, AfterLastDrop: 1}
@@ -173,7 +173,7 @@ func TestReplicasRefuseEndedGenerations(t *testing.T) {
 			require.NoError(t, err)
 			version := node.coordinator.config.Membership.Layout().Version()
 			errs := map[string]error{}
-			_, errs["read"] = local.Read("", version, key, message.WholeObject)
+			_, errs["read"] = local.Read("", version, key, message.ReadMode{})
 			_, errs["scan"] = local.Scan(t.Context(), version, &replica.ScanRequest{Bucket: "b", Partitions: []int{0}, Limit: 1, MaxScanned: 1})
 			_, errs["fallback"] = local.ServeFallback(version, &replica.FallbackRequest{Key: key})
 			local.Write("", version, key, stored.Object, false, false, func(_ bool, err error) { errs["write"] = err })

@@ -51,7 +51,7 @@ func (c *Coordinator) sendRead(t *target, index int, mode message.ReadMode, now,
 	id := t.replicas[index]
 	key := t.key
 	ringVersion := t.layout.Version()
-	full := mode != message.DigestOnly
+	full := !mode.DigestOnly
 	node := c.health.Of(id)
 	if err := node.BeginRequest(now); err != nil {
 		return err
@@ -69,10 +69,7 @@ func (c *Coordinator) sendRead(t *target, index int, mode message.ReadMode, now,
 		return nil
 	}
 
-	remoteMode := mode
-	if mode == message.ObjectIfSmall && !c.config.SupportsProtocol(id, peer.ProtocolReadLimits) {
-		remoteMode = message.WholeObject
-	}
+	remoteMode := message.ReadMode{DigestOnly: mode.DigestOnly, Limit: c.supportedLimit(id, mode.Limit)}
 	c.tasks.add()
 	c.config.Peers.Read(deadlineContext{deadline}, id, ringVersion, key, remoteMode, func(result message.ReadResult, err error) {
 		took := c.recordCall(node, id, peer.OpRead, now, err)

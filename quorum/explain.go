@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -118,6 +119,8 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.
 	return explanation, nil
 }
 
+var errObjectHasGrown = errors.New("the object has grown while it was being read: try again")
+
 // explainReplica fills in the state of the node with the given index. If withLeftover is set, a fallback
 // replica without hints reports the object that it still stores from an earlier ring. For a large
 // object, the first call sets only the size.
@@ -125,19 +128,19 @@ func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, with
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	start := time.Now()
-	mode := message.ObjectIfSmall
-	if state.size > 0 {
-		mode = message.WholeObject
-	}
+	limit := objectLimit(int64(state.size))
 	var reply readReply
 	if state.Role == receiptFallback {
-		reply, state.Hint = c.explainFallback(ctx, t, i, mode, withLeftover)
+		reply, state.Hint = c.explainFallback(ctx, t, i, limit, withLeftover)
 	} else {
-		reply = c.readReplica(ctx, t, i, mode)
+		reply = c.readReplica(ctx, t, i, message.ReadMode{Limit: limit})
 	}
-	state.size = reply.Size
-	if state.size > 0 {
+	if reply.Size > 0 && state.size == 0 {
+		state.size = reply.Size
 		return
+	}
+	if reply.Size > 0 {
+		reply.err = errObjectHasGrown
 	}
 	state.MS = millis(time.Since(start))
 
@@ -158,8 +161,8 @@ func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, with
 
 // explainFallback returns the hints that a fallback replica holds for the key. If it has none and
 // withLeftover is set, it returns what the node still stores from an earlier ring.
-func (c *Coordinator) explainFallback(ctx context.Context, t *target, i int, mode message.ReadMode, withLeftover bool) (reply readReply, isHint bool) {
-	req := replica.FallbackRequest{Key: t.key, IfSmall: mode == message.ObjectIfSmall}
+func (c *Coordinator) explainFallback(ctx context.Context, t *target, i, limit int, withLeftover bool) (reply readReply, isHint bool) {
+	req := replica.FallbackRequest{Key: t.key, Limit: limit}
 	response, err := c.readFromFallback(ctx, t.replicas[i], t.layout.Version(), req)
 	isHint = response.Found()
 	if err == nil && !isHint && withLeftover {

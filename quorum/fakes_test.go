@@ -423,7 +423,7 @@ func (n *memNode) carry(ctx context.Context, to ring.NodeID, class string, call 
 }
 
 func (n *memNode) Read(ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, mode message.ReadMode, done func(message.ReadResult, error)) {
-	digestOnly := mode == message.DigestOnly
+	digestOnly := mode.DigestOnly
 	class := "read"
 	if digestOnly {
 		class = "digest"

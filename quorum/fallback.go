@@ -211,7 +211,7 @@ func (a *readAttempt) ownerDownError(i int, now time.Time) error {
 func (a *readAttempt) sendToFallback(ctx context.Context, i int, id ring.NodeID, now time.Time) {
 	// The goroutine may outlive the attempt, so it must not refer to it.
 	c := a.c
-	req := replica.FallbackRequest{Key: a.target.key, IfSmall: a.objectMode == message.ObjectIfSmall}
+	req := replica.FallbackRequest{Key: a.target.key, Limit: a.objectLimit}
 	ringVersion := a.target.layout.Version()
 	replies := a.replyChannel()
 	deadline := now.Add(c.config.Timeout)
@@ -235,7 +235,7 @@ func (a *readAttempt) sendToFallback(ctx context.Context, i int, id ring.NodeID,
 
 // readFromFallback sends a request that stores nothing to a fallback replica.
 func (c *Coordinator) readFromFallback(ctx context.Context, id ring.NodeID, ringVersion uint64, req replica.FallbackRequest) (replica.FallbackResponse, error) {
-	req.IfSmall = req.IfSmall && c.config.SupportsProtocol(id, peer.ProtocolFallbackLimits)
+	req.Limit = c.supportedLimit(id, req.Limit)
 	encoded, err := c.callNode(ctx, peer.OpFallback, id, ringVersion, message.Encode(&req, 64))
 	if err != nil {
 		return replica.FallbackResponse{}, err
@@ -265,7 +265,7 @@ func (c *Coordinator) noHintsForKey(ctx context.Context, layout *ring.Layout, ke
 	var wg sync.WaitGroup
 	for _, member := range members {
 		wg.Go(func() {
-			hints, err := c.readFromFallback(ctx, member.ID, layout.Version(), replica.FallbackRequest{Key: key, IfSmall: true})
+			hints, err := c.readFromFallback(ctx, member.ID, layout.Version(), replica.FallbackRequest{Key: key, Limit: message.SmallObject})
 			if err != nil || hints.RingVersion != layout.Version() || hints.Found() {
 				mayExist.Store(true)
 			}

@@ -290,7 +290,7 @@ func (l *Linearizable) probeLeader(t *target, leader int) {
 		if i == t.self {
 			continue
 		}
-		err := l.c.sendRead(t, i, message.DigestOnly, start, start.Add(probeTimeout), replies)
+		err := l.c.sendRead(t, i, message.ReadMode{DigestOnly: true, Limit: message.SmallObject}, start, start.Add(probeTimeout), replies)
 		if err != nil && i == leader {
 			return // its circuit breaker already keeps requests away from it
 		}

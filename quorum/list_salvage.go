@@ -188,7 +188,7 @@ func (s *salvageSource) readTombstones(ctx context.Context, name string) (object
 		if !s.isAlive(id) {
 			continue
 		}
-		reply := s.c.readReplica(ctx, &t, i, message.WholeObject)
+		reply := s.c.readReplica(ctx, &t, i, message.ReadMode{})
 		if ctx.Err() != nil {
 			return nil, s.scanner.timeoutError(t.layout, []nodeScan{{node: id, err: reply.err}}, ctx.Err())
 		}

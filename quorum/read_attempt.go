@@ -47,7 +47,7 @@ type readAttempt struct {
 	fallbacks     *fallbackCandidates
 	fallbackCalls int
 
-	objectMode     message.ReadMode // of the requests for objects
+	objectLimit    int // see message.ReadMode.Limit
 	askedForObject tally.Set
 
 	objectBytes int64 // size of the objects read
@@ -66,7 +66,7 @@ func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt
 	return readAttempt{
 		quorumCall:   quorumCall[readReply]{c: c, target: *t, op: "read", results: make([]replicaResult, len(t.replicas))},
 		options:      options,
-		objectMode:   options.objectMode(),
+		objectLimit:  options.objectLimit(),
 		linearizable: t.bucket.Linearizable,
 		candidates:   t.need.CountedReplicas() | included,
 		included:     included,
@@ -311,9 +311,8 @@ func (a *readAttempt) send(ctx context.Context, i int, full bool, now time.Time)
 	case a.nextReplica(a.progress()) >= 0:
 		deadline = halfway(now, deadline)
 	}
-	mode := message.DigestOnly
+	mode := message.ReadMode{DigestOnly: !reply.full, Limit: a.objectLimit}
 	if reply.full {
-		mode = a.objectMode
 		a.askedForObject |= 1 << i
 	}
 	reply.err = a.c.sendRead(t, i, mode, now, deadline, a.replyChannel())

@@ -3,22 +3,29 @@ package quorum
 import (
 	"context"
 	"fmt"
+	"math"
+	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -353,4 +360,197 @@ func TestStaleCoordinatorReservesALargeObject(t *testing.T) {
 			assert.NoError(t, stale.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes), "after the %s", name)
 		})
 	}
+}
+
+// newColdCluster returns three owners of a key, whose caches are empty.
+func newColdCluster(t *testing.T, settings request.Bucket) (*cluster, ring.Key, []*memNode) {
+	c, key := newClusterWith(t, 3, "b", settings)
+	t.Cleanup(c.close)
+	for _, node := range c.nodes {
+		node.store.set(func() { node.store.cold = true })
+	}
+	return c, key, c.owners(key)
+}
+
+func textOfSize(bytes int) request.Value { return text(strings.Repeat("x", bytes)) }
+
+// assertNoDiskReads runs an operation, and checks that none of the nodes reads an object for it.
+func assertNoDiskReads(t *testing.T, nodes []*memNode, operation func()) {
+	t.Helper()
+	synctest.Wait()
+	for _, node := range nodes {
+		node.store.gets.Store(0)
+	}
+	operation()
+	synctest.Wait()
+	for _, node := range nodes {
+		assert.Zero(t, node.store.gets.Load(), "objects that %s has read", node.id)
+	}
+}
+
+func TestLargeObjectIsNotReadForItsDigestWithoutMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, key, nodes := newColdCluster(t, request.DefaultBucket)
+		mustWrite(t, nodes[0], key, textOfSize(1<<20), WriteOptions{W: request.All})
+		limit := budget.New("request_memory", readMemoryLimit)
+		limit.TryAcquire(readMemoryLimit, 0)
+		memory := limit.NewShare()
+
+		assertNoDiskReads(t, nodes, func() {
+			_, err := nodes[0].coordinator.Get(t.Context(), key, ReadOptions{R: request.All, Memory: &memory})
+			assert.ErrorContains(t, err, "request_memory")
+		})
+	})
+}
+
+// The coordinator has an earlier version, or none, and enough memory for that but not for the current one.
+func TestMemoryForOneVersionDoesNotCoverALargerOne(t *testing.T) {
+	const currentSize = 4 << 20
+	linearizable := request.DefaultBucket
+	linearizable.Linearizable = true
+	for _, earlierSize := range []int{1, 2 * message.SmallObject} {
+		for _, settings := range []request.Bucket{request.DefaultBucket, linearizable} {
+			t.Run(fmt.Sprintf("%d bytes, linearizable=%t", earlierSize, settings.Linearizable), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c, key, nodes := newColdCluster(t, settings)
+					stale := nodes[0]
+					mustWrite(t, stale, key, textOfSize(earlierSize), WriteOptions{})
+					synctest.Wait()
+					c.away(true, stale)
+					mustWrite(t, nodes[1], key, textOfSize(currentSize), WriteOptions{})
+					c.back(stale)
+					c.away(true, nodes[1])
+					const taken = maxReplacedBytes - currentSize
+					require.NoError(t, stale.coordinator.replacedMemory.Acquire(t.Context(), "", taken))
+
+					// A linearizable write goes to its leader first, and the stale node only leads as a last resort.
+					write := func() *request.Error {
+						p, e := stale.coordinator.planWrite(t.Context(), key, text("small"), WriteOptions{})
+						require.Nil(t, e)
+						p.role = roleLastResort
+						p.deposedBallot = math.MaxUint64
+						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+						defer cancel()
+						_, e = stale.coordinator.coordinate(ctx, &p)
+						return e
+					}
+					assertNoDiskReads(t, nodes[2:], func() {
+						limit := budget.New("request_memory", readMemoryLimit)
+						limit.TryAcquire(readMemoryLimit-currentSize/2, 0)
+						memory := limit.NewShare()
+						_, err := stale.coordinator.Get(t.Context(), key, ReadOptions{Memory: &memory})
+						assert.ErrorContains(t, err, "request_memory", "read")
+						assert.ErrorContains(t, write(), "replaced_value_memory", "write")
+					})
+
+					stale.coordinator.replacedMemory.Release(taken)
+					require.Nil(t, write())
+					assert.Equal(t, []string{"small"}, values(nodes[2].store.object(key)))
+					assert.NoError(t, stale.coordinator.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes), "all memory is released")
+				})
+			})
+		}
+	}
+}
+
+// A reply with a size is no vote, or the patch would be applied to the stale version.
+func TestStaleLeaderPatchesTheLargeVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		settings := request.DefaultBucket
+		settings.Linearizable = true
+		c, key, nodes := newColdCluster(t, settings)
+		stale := nodes[0]
+		mustWrite(t, stale, key, object(`{"n":0}`), WriteOptions{})
+		synctest.Wait()
+		c.away(true, stale)
+		padding := strings.Repeat("x", 1<<20)
+		mustWrite(t, nodes[1], key, object(`{"n":10,"padding":"`+padding+`"}`), WriteOptions{})
+		c.back(stale)
+		c.away(true, nodes[1])
+
+		// The other owner asks the stale node to take over.
+		mustWrite(t, nodes[2], key, patch(`{"n":{"$add":1},"padding":null}`), WriteOptions{})
+		assert.Equal(t, []string{`{"n":11}`}, values(stale.store.object(key)))
+	})
+}
+
+func TestReleaseOfALargeValueWaitsForMemoryApartFromClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		settings := request.DefaultBucket
+		settings.Linearizable = true
+		_, key, nodes := newColdCluster(t, settings)
+		leader := nodes[0].coordinator
+		release := func() *request.Error {
+			return leader.TxnRegisters().Release(t.Context(), key, register.TxnID{N: 1}, nil)
+		}
+		mustWrite(t, nodes[0], key, textOfSize(message.SmallObject/2), WriteOptions{})
+		require.NoError(t, leader.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes))
+		assert.Nil(t, release(), "a small value needs no reservation")
+		leader.replacedMemory.Release(maxReplacedBytes)
+
+		mustWrite(t, nodes[0], key, textOfSize(1<<20), WriteOptions{})
+		require.NoError(t, leader.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes))
+		assertNoDiskReads(t, nodes, func() { assert.ErrorContains(t, release(), "replaced_value_memory") })
+
+		go func() { _ = leader.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes) }() // a client that was first
+		synctest.Wait()
+		time.AfterFunc(time.Millisecond, func() { leader.replacedMemory.Release(maxReplacedBytes) })
+		assert.Nil(t, release())
+	})
+}
+
+func TestOlderNodesGetNoObjectLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, key, nodes := newColdCluster(t, request.DefaultBucket)
+		mustWrite(t, nodes[0], key, textOfSize(1<<20), WriteOptions{W: request.All})
+		coordinator := nodes[0].coordinator
+		coordinator.config.SupportsProtocol = func(_ ring.NodeID, version int) bool { return version < peer.ProtocolObjectLimits }
+		target, e := coordinator.readTarget(key, ReadOptions{})
+		require.Nil(t, e)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		reply := coordinator.readReplica(ctx, &target, 1, message.ReadMode{Limit: message.SmallObject})
+		require.NoError(t, reply.err)
+		assert.Zero(t, reply.Size)
+	})
+}
+
+// watchedUpdates is a store that counts how many results of earlier updates are still in memory.
+type watchedUpdates struct {
+	*memStore
+	results   []weak.Pointer[byte]
+	mostAlive int
+}
+
+func (s *watchedUpdates) WriteAll(writes []storage.Write) {
+	time.Sleep(time.Millisecond) // earlier writes reach their quorum
+	runtime.GC()
+	s.results = slices.DeleteFunc(s.results, func(result weak.Pointer[byte]) bool { return result.Value() == nil })
+	s.mostAlive = max(s.mostAlive, len(s.results))
+
+	s.memStore.WriteAll(writes)
+	for i := range writes {
+		writes[i].Object = slices.Clone(writes[i].Object)
+		s.results = append(s.results, weak.Make(&writes[i].Object[0]))
+	}
+}
+
+func TestBatchKeepsNoObjectsOfFinishedWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		node := c.node(1)
+		store := &watchedUpdates{memStore: node.store}
+		node.coordinator.store.Local = store
+		writes := make([]Write, 8)
+		for i := range writes {
+			writes[i] = Write{Key: ring.NewKey("b", fmt.Sprint(i)), Value: textOfSize(1000)}
+			node.store.large = append(node.store.large, writes[i].Key) // so that each takes a step of its own
+		}
+
+		require.NoError(t, node.coordinator.Batch(t.Context(), nil, writes, nil))
+		require.NotEmpty(t, store.results)
+		assert.LessOrEqual(t, store.mostAlive, 1)
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
@@ -31,8 +30,8 @@ type readRepairKey struct {
 	need              tally.RequiredQuorums
 	sloppy            bool
 	absenceNeedsOwner bool
-	level             request.Level    // see syncsRepairs
-	objectMode        message.ReadMode // a large object is repaired only for reads that have reserved it
+	level             request.Level // see syncsRepairs
+	objectLimit       int           // a large object is repaired only for reads that have reserved it
 
 	// size is that of a large object, which the repair copies more often than a read has reserved. It is 0
 	// for the read of a write, which has reserved those copies.
@@ -92,7 +91,7 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 // if needed.
 func (c *Coordinator) enqueueReadRepair(ctx context.Context, a *readAttempt) (_ *readRepair, isNew bool) {
 	t := &a.target
-	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, absenceNeedsOwner: t.absenceNeedsOwner, level: a.options.R, objectMode: a.objectMode}
+	key := readRepairKey{key: t.key, ringVersion: t.layout.Version(), need: t.need, sloppy: t.sloppy, absenceNeedsOwner: t.absenceNeedsOwner, level: a.options.R, objectLimit: a.objectLimit}
 	if a.options.forWrite == nil {
 		key.size = a.options.size
 	}
@@ -105,7 +104,7 @@ func (c *Coordinator) enqueueReadRepair(ctx context.Context, a *readAttempt) (_ 
 
 	repair := &readRepair{done: make(chan struct{}), attempt: c.newReadAttempt(t, ReadOptions{R: key.level, FullReceipt: true})}
 	repair.attempt.repairsItself = true
-	repair.attempt.objectMode = key.objectMode
+	repair.attempt.objectLimit = key.objectLimit
 	if c.readRepairs.latest == nil {
 		c.readRepairs.latest = map[readRepairKey]*readRepair{}
 	}

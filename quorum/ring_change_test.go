@@ -320,7 +320,7 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 			c.adopt(change[2])
 			_, ok, err := leaves.coordinator.Replica().TryRead("peer", 3, key, false)
 			if !ok {
-				_, err = leaves.coordinator.Replica().Read("peer", 3, key, message.WholeObject)
+				_, err = leaves.coordinator.Replica().Read("peer", 3, key, message.ReadMode{})
 			}
 			assert.Equal(t, uint64(4), message.NewerRingVersion(err))
 			assert.Equal(t, health.Stale, message.OutcomeOf(err))

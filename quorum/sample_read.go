@@ -281,6 +281,7 @@ func (check *readCheck) askOthers() (_ <-chan readReply, asked int) {
 	now := time.Now()
 	deadline := now.Add(checkTimeout)
 	replies := make(chan readReply, t.ownerCount)
+	limit := objectLimit(int64(vclock.EncodedSize(check.served))) // which is what the check has reserved
 	for i, id := range t.owners() {
 		if check.used.Has(i) || c.checkReachable(id, now) != nil {
 			continue
@@ -288,20 +289,25 @@ func (check *readCheck) askOthers() (_ <-chan readReply, asked int) {
 		deliver := func(result message.ReadResult, err error) {
 			replies <- readReply{ReadResult: result, index: int32(i), err: err, took: time.Since(now)}
 		}
+		mode := message.ReadMode{Limit: c.supportedLimit(id, limit)}
 		if id != c.self {
-			c.config.Peers.Read(deadlineContext{deadline}, id, t.layout.Version(), t.key, message.WholeObject, deliver)
+			c.config.Peers.Read(deadlineContext{deadline}, id, t.layout.Version(), t.key, mode, deliver)
 			asked++
-		} else if c.startDiskWork(0, func() { deliver(c.replica.Read(id, t.layout.Version(), t.key, message.WholeObject)) }) {
+		} else if c.startDiskWork(0, func() { deliver(c.replica.Read(id, t.layout.Version(), t.key, mode)) }) {
 			asked++
 		}
 	}
 	return replies, asked
 }
 
-// decodeCheckReply returns the object of a reply. A replica that fails is left out of the comparison.
+// decodeCheckReply returns the object of a reply. A replica that fails, or has a far larger object, is left out of
+// the comparison.
 func decodeCheckReply(reply *readReply) (object vclock.Object, ok bool) {
-	if reply.err != nil || len(reply.Object) == 0 {
-		return vclock.Object{}, reply.err == nil
+	if reply.err != nil || reply.Size > 0 {
+		return vclock.Object{}, false
+	}
+	if len(reply.Object) == 0 {
+		return vclock.Object{}, true
 	}
 	object, err := vclock.DecodeObject(reply.Object)
 	return object, err == nil

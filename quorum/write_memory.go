@@ -3,7 +3,7 @@ package quorum
 import (
 	"context"
 
-	"github.com/rondodb/rondo/quorum/replica"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -26,7 +26,7 @@ const (
 // reserveReplaced waits until there is memory to read the key from all replicas, judging by the local one.
 // The write must not wait for another write until it has called releaseReplaced.
 func (w *write) reserveReplaced(ctx context.Context) *request.Error {
-	if w.replacedBytes > 0 || w.options.register.finishesTxn { // the latter must not queue behind clients; see lane
+	if w.replacedBytes > 0 {
 		return nil
 	}
 	size := w.storedSize(ctx)
@@ -34,6 +34,32 @@ func (w *write) reserveReplaced(ctx context.Context) *request.Error {
 		return nil
 	}
 	return w.reserveReplacedSize(ctx, int64(size))
+}
+
+// localRegisterSize is storedSize for a prepare phase.
+func (p *proposer) localRegisterSize(ctx context.Context) int64 {
+	if !p.options.register.finishesTxn {
+		return int64(p.storedSize(ctx))
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*knownVersionTimeout)
+	defer cancel()
+	return int64(p.storedSize(ctx))
+}
+
+// finishingUser queues the writes that finish transactions apart from all clients. No user can have this name.
+const finishingUser = "(transactions)"
+
+// reserveRegister is reserveReplacedSize for a prepare phase. Other requests may be waiting for a write that
+// finishes a transaction, so that reserves only a large register, and does not queue behind them; see lane.
+func (p *proposer) reserveRegister(ctx context.Context, size int64) *request.Error {
+	finishesTxn := p.options.register.finishesTxn
+	switch {
+	case size < minReplacedBytes, finishesTxn && size < message.SmallObject:
+		return nil
+	case finishesTxn:
+		return p.reserveReplacedSize(request.WithUser(ctx, finishingUser), size)
+	}
+	return p.reserveReplacedSize(ctx, size)
 }
 
 // reserveReplacedSize is reserveReplaced for an object of a known size, and replaces a smaller reservation.
@@ -73,7 +99,7 @@ func (w *write) reservedSize() int64 { return w.replacedBytes / replacedCopies(w
 // reserveReplaced has expected. They then report its size first, as for any read.
 func (w *write) read(ctx context.Context, options ReadOptions) (ReadResult, *request.Error) {
 	options.forWrite = w
-	if size := w.reservedSize(); size >= replica.SmallObject {
+	if size := w.reservedSize(); size >= message.SmallObject {
 		options.size = size
 	}
 	return w.c.get(ctx, w.key, options)

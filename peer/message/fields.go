@@ -5,20 +5,18 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// ReadMode says what a read of one key returns besides the digest.
-type ReadMode uint8
+// SmallObject is the size in bytes below which an object may be read before its size is known.
+const SmallObject = 256 << 10
 
-const (
-	// WholeObject returns the object.
-	WholeObject ReadMode = iota
-
+// ReadMode says what a read of one key returns. With the zero value, that is the digest and any object.
+type ReadMode struct {
 	// DigestOnly returns no object.
-	DigestOnly
+	DigestOnly bool
 
-	// ObjectIfSmall is WholeObject, but returns only ReadResult.Size instead of reading a large object from disk.
-	// It needs peer.ProtocolReadLimits.
-	ObjectIfSmall
-)
+	// Limit, unless 0, is the size in bytes from which an object is not read from disk, not even for its digest.
+	// The result then has only Size. It is at least SmallObject, and needs peer.ProtocolObjectLimits.
+	Limit int
+}
 
 // ReadResult is a replica's response to a read of one key.
 type ReadResult struct {
@@ -74,6 +72,18 @@ func (o *Object) Wire(c *wire.Codec) {
 func WireKey(c *wire.Codec, k *ring.Key) {
 	moved := !c.Reading && k.IsRelocated()
 	c.Bools(&moved)
+	wireKeyFields(c, k, moved)
+}
+
+// WireKeyAndFlag is WireKey, with one more flag in the key's first byte. While that is false, the encodings are
+// the same, so a message without flags of its own can get an optional field.
+func WireKeyAndFlag(c *wire.Codec, k *ring.Key, flag *bool) {
+	moved := !c.Reading && k.IsRelocated()
+	c.Bools(&moved, flag)
+	wireKeyFields(c, k, moved)
+}
+
+func wireKeyFields(c *wire.Codec, k *ring.Key, moved bool) {
 	wire.Text(c, &k.Bucket)
 	wire.Text(c, &k.Name)
 	if c.Reading {

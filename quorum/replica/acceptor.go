@@ -33,7 +33,7 @@ func (r *Replica) HandlePrepare(_ context.Context, _ ring.NodeID, ringVersion ui
 
 // Prepare promises a ballot for all registers in the replica group of a key, unless a higher ballot
 // was promised before. It returns the promise in effect and, if that is the requested one, the
-// stored object of the key, unless the proposer already has it.
+// stored object of the key, unless the proposer already has it, or has no memory for it.
 func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response PrepareResponse, err error) {
 	own, group, err := r.admitRead(ringVersion, req.Key)
 	if err != nil {
@@ -53,6 +53,10 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 
 	encoded, digest, cached := r.store.TryGet(req.Key, true)
 	if !cached || digest != req.KnownDigest {
+		response.Size = r.sizeOverLimit(req.Key, req.Limit)
+		if response.Size > 0 {
+			return response, nil
+		}
 		encoded, digest, err = r.store.Get(req.Key)
 		if err != nil {
 			return response, err

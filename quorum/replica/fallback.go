@@ -37,9 +37,9 @@ func (r *Replica) ServeFallback(ringVersion uint64, req *FallbackRequest) (Fallb
 	size := r.store.HintedSize(req.Key)
 	if req.Leftover {
 		read = r.store.Get
-		size = r.store.ReadSize(req.Key, SmallObject)
+		size = r.store.ReadSize(req.Key, message.SmallObject)
 	}
-	if req.IfSmall && size >= SmallObject {
+	if req.Limit > 0 && size >= req.Limit {
 		response.Size = size
 		return response, nil
 	}

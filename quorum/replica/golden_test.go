@@ -27,6 +27,8 @@ func TestGoldenSamples(t *testing.T) {
 
 	golden.Check(t,
 		golden.Wire("prepare request", PrepareRequest{Promise: promise, Key: key, KnownDigest: 3}),
+		golden.Wire("prepare request with a limit", PrepareRequest{Promise: promise, Key: key, Limit: 1 << 20}),
+		golden.Wire("prepare response with a size", PrepareResponse{Promise: promise, Size: 1 << 20}),
 		golden.Wire("prepare response", PrepareResponse{Promise: promise, Object: object}),
 		golden.Wire("prepare response for a known version", PrepareResponse{Promise: promise, IsKnown: true}),
 		golden.Wire("write batch request", WriteBatchRequest{Sync: true, Objects: []message.Object{{Key: key, Data: []byte("object")}}}),
@@ -46,6 +48,8 @@ func TestGoldenSamples(t *testing.T) {
 			{ReadResult: message.ReadResult{Size: 5}, Err: refusal},
 		}}),
 		golden.Wire("fallback request", FallbackRequest{Key: key, Owner: "n", Sync: true, Object: []byte("object")}),
+		golden.Wire("fallback request for a small object", FallbackRequest{Key: key, Object: []byte{}, Limit: message.SmallObject}),
+		golden.Wire("fallback request with a limit", FallbackRequest{Key: key, Object: []byte{}, Limit: 1 << 20}),
 		golden.Wire("fallback response", FallbackResponse{RingVersion: 1, Digest: 2, Object: []byte("object")}),
 
 		golden.Wire("position", position),

@@ -21,13 +21,20 @@ type PrepareRequest struct {
 
 	// KnownDigest is the digest of a version of the register that the proposer has, or 0.
 	KnownDigest uint64
+
+	// Limit is as in message.ReadMode.
+	Limit int
 }
 
 // Wire encodes or decodes the request.
 func (m *PrepareRequest) Wire(c *wire.Codec) {
 	WirePromise(c, &m.Promise)
-	message.WireKey(c, &m.Key)
+	hasLimit := m.Limit > 0
+	message.WireKeyAndFlag(c, &m.Key, &hasLimit)
 	c.Fixed64(&m.KnownDigest)
+	if hasLimit {
+		wire.Int(c, &m.Limit, message.SmallObject, math.MaxInt32)
+	}
 }
 
 // PrepareResponse is the response to a PrepareRequest.
@@ -35,18 +42,26 @@ type PrepareResponse struct {
 	// Promise is the promise in effect. If it is not the requested one, the request was preempted.
 	Promise register.Promise
 
-	// Object is the stored register. It is empty if the request was preempted, or if IsKnown.
+	// Object is the stored register. It is empty if the request was preempted, or if IsKnown or Size is set.
 	Object vclock.Object
 
 	// IsKnown means that the stored register has the request's KnownDigest.
 	IsKnown bool
+
+	// Size, unless 0, is the approximate size in bytes of a register that has reached the request's Limit. The
+	// response is then no vote: the proposer must ask again.
+	Size int
 }
 
 // Wire encodes or decodes the response.
 func (m *PrepareResponse) Wire(c *wire.Codec) {
 	WirePromise(c, &m.Promise)
 	WireObject(c, &m.Object)
-	c.Bools(&m.IsKnown)
+	hasSize := m.Size > 0
+	c.Bools(&m.IsKnown, &hasSize)
+	if hasSize {
+		wire.Int(c, &m.Size, 1, math.MaxInt32)
+	}
 }
 
 // WriteBatchRequest holds the objects of a batch that go to one replica.
@@ -179,16 +194,24 @@ type FallbackRequest struct {
 	// the key may have one from an earlier ring. It is only for display, and counts in no quorum.
 	Leftover bool
 
-	// IfSmall asks for only the size of a large object, like message.ObjectIfSmall. It needs
-	// peer.ProtocolFallbackLimits.
-	IfSmall bool
+	// Limit is as in message.ReadMode.
+	Limit int
 }
 
 // Wire encodes or decodes the request.
 func (m *FallbackRequest) Wire(c *wire.Codec) {
 	message.WireKey(c, &m.Key)
 	wire.Text(c, &m.Owner)
-	c.Bools(&m.Sync, &m.Leftover, &m.IfSmall)
+	ifSmall := m.Limit == message.SmallObject // the only limit before peer.ProtocolObjectLimits
+	hasLimit := m.Limit > 0 && !ifSmall
+	c.Bools(&m.Sync, &m.Leftover, &ifSmall, &hasLimit)
+	c.Check(!ifSmall || !hasLimit, "two limits")
+	if c.Reading && ifSmall {
+		m.Limit = message.SmallObject
+	}
+	if hasLimit {
+		wire.Int(c, &m.Limit, message.SmallObject+1, math.MaxInt32)
+	}
 	c.Bytes(&m.Object)
 	c.Check(m.Owner != "" || !m.Sync && len(m.Object) == 0, "hint without an owner")
 	c.Check(m.Owner == "" || !m.Leftover, "both a hint and a request for a leftover")
@@ -200,7 +223,7 @@ type FallbackResponse struct {
 	Digest      uint64 // of Object
 	Object      []byte // the merged hints or the leftover; empty if there is none, or if the request stored a hint
 	More        bool   // the request stored a hint, and the merged hints differ from its object
-	Size        int    // if not 0, the approximate size in bytes of an Object that is left out; see FallbackRequest.IfSmall
+	Size        int    // if not 0, the approximate size in bytes of an Object that is left out; see FallbackRequest.Limit
 }
 
 // Found reports whether the node has hints or a leftover, even if it has returned only their size.

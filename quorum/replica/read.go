@@ -19,9 +19,6 @@ const MaxDiskReads = 8
 // LargeObject is the size in bytes from which an object on disk needs a read of its own instead of a batch.
 const LargeObject = 1 << 20
 
-// SmallObject is the size in bytes below which an object may be read before its size is known.
-const SmallObject = 256 << 10
-
 // TryRead is like Read, but reads from memory only and never blocks. If ok is false, call Read.
 func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error) {
 	result, err = r.readAndRevalidate(ringVersion, key, func() (object []byte, digest uint64, err error) {
@@ -43,16 +40,25 @@ func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, diges
 // Read returns the object of a key, or only its digest or size. The bytes are shared with the store and
 // must not be modified.
 func (r *Replica) Read(_ ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode) (message.ReadResult, error) {
-	if mode == message.ObjectIfSmall {
-		if size := r.store.ReadSize(key, SmallObject); size >= SmallObject {
-			return message.ReadResult{Size: size}, nil
-		}
+	if size := r.sizeOverLimit(key, mode.Limit); size > 0 {
+		return message.ReadResult{Size: size}, nil
 	}
 	result, err := r.readAndRevalidate(ringVersion, key, func() ([]byte, uint64, error) { return r.store.Get(key) })
-	if mode == message.DigestOnly {
+	if mode.DigestOnly {
 		result.Object = nil
 	}
 	return result, err
+}
+
+// sizeOverLimit returns the size of an object that reaches a message.ReadMode.Limit, and otherwise 0.
+func (r *Replica) sizeOverLimit(key ring.Key, limit int) int {
+	if limit == 0 {
+		return 0
+	}
+	if size := r.store.ReadSize(key, message.SmallObject); size >= limit {
+		return size
+	}
+	return 0
 }
 
 // readAndRevalidate calls get to read a key. It repeats that if either of these changed during the
@@ -194,7 +200,7 @@ func (r *Replica) readWithin(ctx context.Context, limit *readLimit, ringVersion 
 	if !fits {
 		return leftOut(expected)
 	}
-	result, err := r.Read("", ringVersion, k.Key, message.WholeObject)
+	result, err := r.Read("", ringVersion, k.Key, message.ReadMode{})
 	if err != nil {
 		return BatchReadResult{Err: err}
 	}
@@ -212,7 +218,7 @@ func (r *Replica) admitFromDisk(ctx context.Context, limit *readLimit, k BatchKe
 	if size := limit.sizeIfReached(k.WithObject); size > 0 {
 		return size, false
 	}
-	size = r.store.ReadSize(k.Key, SmallObject)
+	size = r.store.ReadSize(k.Key, message.SmallObject)
 	return size, size < LargeObject && limit.admit(ctx, k.WithObject, size, 0)
 }
 
