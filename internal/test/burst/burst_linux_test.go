@@ -49,17 +49,19 @@ var sizes = []struct {
 
 // sample lists the cells that run below the nightly level.
 var sample = []string{
-	"160KB/batch-get/fast",
-	"160KB/list-values/fast",
-	"160KB/list-values/slow",
-	"160KB/index-names/fast",
-	"160KB/index-values/quit",
-	"160KB/index-count/fast",
-	"160KB/txn-read/quit",
-	"160KB/BatchGetItem/slow",
-	"1MiB/get/slow",
-	"1MiB/watch-mixed/slow",
-	"1MiB/put/fast",
+	"TestBurst/160KB/batch-get/fast",
+	"TestBurst/160KB/list-values/fast",
+	"TestBurst/160KB/list-values/slow",
+	"TestBurst/160KB/index-names/fast",
+	"TestBurst/160KB/index-values/quit",
+	"TestBurst/160KB/index-count/fast",
+	"TestBurst/160KB/txn-read/quit",
+	"TestBurst/160KB/BatchGetItem/slow",
+	"TestBurst/1MiB/get/slow",
+	"TestBurst/1MiB/watch-mixed/slow",
+	"TestBurst/1MiB/put/fast",
+	"TestDegraded/16MiB/restarted/get",
+	"TestDegraded/16MiB/failover/linearizable-patch",
 }
 
 // acceptable lists the outcomes that a client of a burst may see.
@@ -74,13 +76,7 @@ var acceptable = []string{
 
 // TestBurst has a subtest SIZE/ROW/BEHAVIOR for each cell. The cells of one size share a cluster.
 func TestBurst(t *testing.T) {
-	program := *binary
-	if program == "" {
-		var err error
-		program, err = proc.Build(t.TempDir())
-		require.NoError(t, err)
-	}
-
+	program := programUnderTest(t)
 	highest := map[string]int{} // by row, in MiB
 	highestCell := map[string]string{}
 	for _, size := range sizes {
@@ -111,32 +107,39 @@ func TestBurst(t *testing.T) {
 	}
 }
 
+func programUnderTest(t *testing.T) string {
+	if *binary != "" {
+		return *binary
+	}
+	program, err := proc.Build(t.TempDir())
+	require.NoError(t, err)
+	return program
+}
+
 func cellName(t *testing.T) string {
-	return strings.TrimPrefix(t.Name(), "TestBurst/")
+	_, name, _ := strings.Cut(t.Name(), "/")
+	return name
 }
 
 // runSelected runs a subtest if the level of effort includes any of its cells.
 func runSelected(t *testing.T, name string, test func(*testing.T)) {
 	isSampled := slices.ContainsFunc(sample, func(cell string) bool {
-		return strings.HasPrefix("TestBurst/"+cell+"/", t.Name()+"/"+name+"/")
+		return strings.HasPrefix(cell+"/", t.Name()+"/"+name+"/")
 	})
 	if isSampled || *combine || effort.AtLeast(effort.Nightly) {
 		t.Run(name, test)
 	}
 }
 
-// testCell sends one burst, and returns the highest resident memory of a node in MiB. That includes
-// what the node has kept from earlier cells.
+// testCell prepares the data for a row, and then is testOneBurst.
 func testCell(t *testing.T, c *cluster, r row, b behavior) int {
-	if *asAdmin {
-		r.traits |= unshared
-	}
 	if !c.isUsable {
 		c.recreate(t)
 	}
 	c.isUsable = false // until it has recovered, so that one failure does not spoil the later cells
 	if c.tokens[r.bucket] == "" {
 		c.createBucket(t, r.bucket)
+		c.fill(t, r.bucket)
 	}
 	if c.probedRow != r.name {
 		require.NoError(t, c.probe(t, r), "a single request before the burst")
@@ -144,11 +147,20 @@ func testCell(t *testing.T, c *cluster, r row, b behavior) int {
 	if r.traits&deletes != 0 {
 		c.fill(t, r.bucket)
 	}
+	return testOneBurst(t, c, r, b)
+}
 
+// testOneBurst sends one burst, and returns the highest resident memory of a node in MiB. That includes
+// what the node has kept from earlier cells.
+func testOneBurst(t *testing.T, c *cluster, r row, b behavior) int {
+	if *asAdmin {
+		r.traits |= unshared
+	}
+	nodes := c.running()
 	c.resetPeaks(t)
 	stopLightClient := c.startLightClient(t, r)
 	results := c.burst(t, r, b, *clients, *patience)
-	idleErr := c.awaitIdle(t) // abandoned work must not harm the light client either
+	idleErr := c.awaitIdle(t, nodes) // abandoned work must not harm the light client either
 	light := stopLightClient()
 	peaks := c.peaks()
 
@@ -161,7 +173,7 @@ func testCell(t *testing.T, c *cluster, r row, b behavior) int {
 	outcomes := strings.TrimPrefix(fmt.Sprint(counts), "map")
 	t.Logf("cell %s: %s, peak MiB %v, light: %d of %d failed, slowest %v", cellName(t), outcomes, peaks, len(light.failures), light.requests, light.slowest.Round(time.Millisecond))
 
-	for _, node := range c.nodes {
+	for _, node := range nodes {
 		if !assert.True(t, node.Running(), "%s was killed, or has crashed:\n%s", node.Name, node.LogTail(3)) {
 			return memoryLimit >> 20
 		}

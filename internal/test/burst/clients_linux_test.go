@@ -231,7 +231,7 @@ func (c *cluster) burst(t *testing.T, r row, b behavior, count int, patience tim
 
 	conns := make([]*conn, count)
 	for i := range conns {
-		conns[i] = c.connect(t, r, b.ofClient(i))
+		conns[i] = c.connect(t, c.targets[i%len(c.targets)], r, b.ofClient(i))
 		defer conns[i].NetConn().Close()
 	}
 
@@ -265,15 +265,15 @@ type conn struct {
 	received int // bytes
 }
 
-func (c *cluster) connect(t *testing.T, r row, b behavior) *conn {
+func (c *cluster) connect(t *testing.T, node *proc.Process, r row, b behavior) *conn {
 	dialer := &net.Dialer{Timeout: waitLimit}
-	secured, err := tls.DialWithDialer(dialer, "tcp", strings.TrimPrefix(c.nodes[0].URL(), "https://"), c.config.TLS)
+	secured, err := tls.DialWithDialer(dialer, "tcp", strings.TrimPrefix(node.URL(), "https://"), c.config.TLS)
 	require.NoError(t, err)
 	// With a larger buffer, the clients would spend the processors on uploads that are then refused.
 	require.NoError(t, secured.NetConn().(*net.TCPConn).SetWriteBuffer(128<<10))
 	conn := &conn{Conn: secured, isSlow: b == slow}
 	if r.operation == "pipeline" {
-		require.NoError(t, pipeline.Handshake(conn, c.newRequest(c.nodes[0], c.heavy, row{target: "GET " + pipeline.Path}, 0)))
+		require.NoError(t, pipeline.Handshake(conn, c.newRequest(node, c.heavy, row{target: "GET " + pipeline.Path}, 0)))
 		conn.pipeline, err = pipeline.NewConn(conn, func() {})
 		require.NoError(t, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -44,6 +45,7 @@ const (
 var bucketSettings = map[string]string{
 	"docs":      `{"index":["t"]}`,
 	"remote":    `{"n":1,"index":["t"]}`,
+	"sloppy":    `{"n":2,"sloppy":true}`,
 	"grouped":   `{"group":"/"}`,
 	"merged":    `{"resolve":"merge"}`,
 	"registers": `{"consistency":"linearizable"}`,
@@ -55,11 +57,12 @@ var bucketSettings = map[string]string{
 		"AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"s","AttributeType":"S"}]}`,
 }
 
-// cluster is three secured nodes with values of one size. Bursts go to the first node.
+// cluster is three secured nodes with values of one size.
 type cluster struct {
-	nodes  []*proc.Process
-	config client.Config // of the built-in admin
-	http   *http.Client  // for all requests but those of bursts
+	nodes   []*proc.Process
+	targets []*proc.Process // share the clients of a burst; the first node by default
+	config  client.Config   // of the built-in admin
+	http    *http.Client    // for all requests but those of bursts
 
 	size int    // of a value, in bytes
 	keys int    // in each bucket
@@ -92,12 +95,13 @@ func newCluster(t *testing.T, program string, size int) *cluster {
 	random := make([]byte, (size-len(`{"t":1,"text":""}`))/2)
 	rand.Read(random)
 	return &cluster{
-		nodes:  nodes,
-		config: config,
-		http:   &http.Client{Transport: &http.Transport{TLSClientConfig: config.TLS, MaxIdleConnsPerHost: len(lightRequests)}, Timeout: waitLimit},
-		size:   size,
-		keys:   max(minKeys, valuesPerBatch(size)),
-		text:   fmt.Appendf(nil, `"%x"`, random),
+		nodes:   nodes,
+		targets: nodes[:1],
+		config:  config,
+		http:    &http.Client{Transport: &http.Transport{TLSClientConfig: config.TLS, MaxIdleConnsPerHost: len(lightRequests)}, Timeout: waitLimit},
+		size:    size,
+		keys:    max(minKeys, valuesPerBatch(size)),
+		text:    fmt.Appendf(nil, `"%x"`, random),
 	}
 }
 
@@ -135,9 +139,7 @@ func (c *cluster) recreate(t *testing.T) {
 	c.http.CloseIdleConnections()
 	c.tokens = map[string]string{}
 	c.probedRow = ""
-	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
-	defer cancel()
-	require.NoError(t, proc.StartAll(ctx, c.nodes))
+	start(t, c.nodes...)
 
 	var grants []string
 	for bucket := range bucketSettings {
@@ -147,7 +149,18 @@ func (c *cluster) recreate(t *testing.T) {
 	c.heavy = c.addUser(t, "heavy", grants...)
 	c.light = c.addUser(t, "light", "read light", "write light", "read light-large")
 	c.mustSend(t, row{target: "PATCH /v1/buckets/light", body: `{"index":["t"]}`})
-	for _, node := range c.nodes {
+	c.awaitLightClient(t)
+}
+
+func start(t *testing.T, nodes ...*proc.Process) {
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+	defer cancel()
+	require.NoError(t, proc.StartAll(ctx, nodes))
+}
+
+// awaitLightClient waits until each running node serves the light client.
+func (c *cluster) awaitLightClient(t *testing.T) {
+	for _, node := range c.running() {
 		for _, r := range lightRequests {
 			poll.Until(t, r.target, waitLimit, pollInterval, func() error {
 				return c.send(c.newRequest(node, c.light, r, 0)).err()
@@ -170,9 +183,10 @@ func (c *cluster) inspect(node *proc.Process) inspect.Node {
 
 // mustSend repeats a request of the operator until it succeeds, and returns the start of the response.
 func (c *cluster) mustSend(t *testing.T, r row) string {
+	node := c.running()[0]
 	var last result
 	poll.Until(t, r.target+r.operation, waitLimit, pollInterval, func() error {
-		last = c.send(c.newRequest(c.nodes[0], c.operator, r, 0))
+		last = c.send(c.newRequest(node, c.operator, r, 0))
 		return last.err()
 	})
 	return last.detail
@@ -193,7 +207,6 @@ func (c *cluster) createBucket(t *testing.T, bucket string) {
 		}
 		return poll.Expect(c.tokens[bucket] != "", "got %q", lines)
 	})
-	c.fill(t, bucket)
 }
 
 // fill writes the keys g/0, g/1 and so on.
@@ -230,12 +243,20 @@ func (c *cluster) listLength(r row) int {
 	if limit, isLimited := listLimits[r.name]; isLimited {
 		return min(c.keys, limit.elements, limit.bytes/(c.size+margin))
 	}
+	if r.traits&returnsValues == 0 && !r.isUpload() {
+		return min(c.keys, api.MaxBatch)
+	}
 	return valuesPerBatch(c.size)
 }
 
+// running returns the nodes whose processes exist.
+func (c *cluster) running() []*proc.Process {
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(node *proc.Process) bool { return !node.Running() })
+}
+
 // awaitIdle waits until the nodes have released all that a burst has taken, or until one has died.
-func (c *cluster) awaitIdle(t *testing.T) error {
-	for _, node := range c.nodes {
+func (c *cluster) awaitIdle(t *testing.T, nodes []*proc.Process) error {
+	for _, node := range nodes {
 		gauges := []string{"rondo_http_body_bytes", "rondo_watchers", "rondo_http_in_flight"}
 		err := poll.Wait(waitLimit, pollInterval, func() error {
 			if !node.Running() {
@@ -260,7 +281,7 @@ func (c *cluster) awaitIdle(t *testing.T) error {
 }
 
 func (c *cluster) resetPeaks(t *testing.T) {
-	for _, node := range c.nodes {
+	for _, node := range c.running() {
 		require.NoError(t, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", node.PID()), []byte("5"), 0))
 	}
 }

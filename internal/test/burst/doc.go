@@ -5,6 +5,7 @@
 //
 //	table_test.go          the requests, and the check that no route is missing
 //	burst_linux_test.go    the sizes, CI's sample, and what each cell asserts
+//	degraded_linux_test.go  bursts after restarts, and with stale or dead nodes
 //	clients_linux_test.go  the clients of a burst, and the light client
 //	cluster_linux_test.go  the nodes, their cgroups and their data
 package burst

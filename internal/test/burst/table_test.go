@@ -68,6 +68,9 @@ var rows = []row{
 	{"remote-get", "get", "remote", "GET /v1/kv/remote/$key", "", returnsValues},
 	{"remote-index", "list", "remote", "GET /v1/kv/remote?by=t&is=1&limit=1000&values=true", "", returnsValues},
 
+	// While a node is down, fallback replicas hold these values as hints.
+	{"sloppy-get", "get", "sloppy", "GET /v1/kv/sloppy/$key", "", returnsValues},
+
 	{"watch", "watch", "watched", "GET /v1/watch/watched?since=$token&prefix=g/", "", returnsValues},
 	{"watch-live", "watch", "watched", "GET /v1/watch/watched?since=$token&prefix=$new", "", returnsValues},
 	{"long-poll", "get", "watched", "GET /v1/kv/watched/$new?wait=60s", "", returnsValues},
@@ -92,12 +95,15 @@ var rows = []row{
 	{"batch-delete", "batch", "docs", "POST /v1/kv/docs", `[<{"delete":"g/$i"}>]`, deletes},
 	{"delete", "delete", "docs", "DELETE /v1/kv/docs/$key", "", deletes},
 	{"delete-prefix", "bulkDelete", "docs", "DELETE /v1/kv/docs?prefix=g/", "", deletes},
+	{"put-small", "put", "docs", "PUT /v1/kv/docs/$key", "1", deletes},
+	{"sloppy-put-small", "put", "sloppy", "PUT /v1/kv/sloppy/$key", "1", deletes},
 	{"put", "put", "docs", "PUT /v1/kv/docs/$client", "$value", 0},
 	{"batch-put", "batch", "docs", "POST /v1/kv/docs", `[<{"put":"$client/$i","value":$value}>]`, 0},
 	{"restore", "batch", "docs", "POST /v1/kv/docs?large=true", `[{"restore":"$client","values":[{"value":$value}]}]`, 0},
 	{"import", "importBucket", "docs", "POST /v1/import/docs?key_field=id", `<{"id":"$client/$i","text":$text}>`, 0},
 	{"linearizable-put", "put", "registers", "PUT /v1/kv/registers/$client", "$value", 0},
 	{"linearizable-patch", "patch", "registers", "PATCH /v1/kv/registers/$key", `{"n":$client}`, 0},
+	{"linearizable-put-small", "put", "registers", "PUT /v1/kv/registers/$key", "1", deletes},
 	{"txn-read-write", "transact", "registers", "POST /v1/txn", `[{"bucket":"registers","put":"small/$client","value":1},{"bucket":"registers","get":"$key"}]`, returnsValues},
 	{"txn-write", "transact", "registers", "POST /v1/txn", `[<{"bucket":"registers","put":"$client/$i","value":$value}>]`, 0},
 

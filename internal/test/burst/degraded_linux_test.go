@@ -1,0 +1,143 @@
+//go:build system
+
+package burst
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+// degradedBytes is the size of a bucket. Requests for different keys cannot share their work, so two copies
+// of its values exceed a node's memory.
+const degradedBytes = 512 << 20
+
+// condition is a state of the cluster in which a node knows less about the sizes of values than in TestBurst.
+// In each, the nodes have just started, so their caches are empty.
+type condition struct {
+	name    string
+	fill    func(c *cluster, t *testing.T, bucket string)
+	running int // how many nodes are started for the burst
+	targets int // how many of them share its clients, as behind a load balancer
+	rows    string
+}
+
+var conditions = []condition{
+	{"restarted", (*cluster).fill, 3, 3, "get remote-get explain list-values put-small add-sibling patch linearizable-patch txn-read-write"},
+	{"missed", (*cluster).fillWithoutFirstNode, 3, 1, "get index-values delete feed patch linearizable-get"},
+	{"outdated", (*cluster).replaceWithoutFirstNode, 3, 1, "get explain list-values put-small patch linearizable-get linearizable-patch"},
+	{"failover", (*cluster).fillWithoutFirstNode, 2, 2, "linearizable-patch linearizable-put-small txn-read-write"},
+	{"hinted", (*cluster).fillWithoutLastNode, 2, 2, "sloppy-get sloppy-put-small sloppy-add-sibling"},
+}
+
+// siblingRows are tiny requests that keep a large value, and so store it again. TestBurst has so few keys that
+// they would exceed the limit on siblings.
+var siblingRows = []row{
+	{"add-sibling", "put", "docs", "PUT /v1/kv/docs/$key?context=none", "1", 0},
+	{"sloppy-add-sibling", "put", "sloppy", "PUT /v1/kv/sloppy/$key?context=none", "1", 0},
+}
+
+// TestDegraded has a subtest SIZE/CONDITION/ROW for each cell.
+func TestDegraded(t *testing.T) {
+	program := programUnderTest(t)
+	for _, size := range sizes {
+		if size.name != "1MiB" && size.name != "16MiB" {
+			continue
+		}
+		runSelected(t, size.name, func(t *testing.T) {
+			for _, state := range conditions {
+				runSelected(t, state.name, func(t *testing.T) { testCondition(t, program, size.bytes, state) })
+			}
+		})
+	}
+}
+
+func testCondition(t *testing.T, program string, size int, state condition) {
+	c := newCluster(t, program, size)
+	c.keys = min(*clients, degradedBytes/size)
+	c.text = fmt.Appendf(nil, `"%s"`, strings.Repeat("x", len(c.text)-2)) // takes less time to store, and as much memory
+	c.targets = c.nodes[:state.targets]
+	for _, node := range c.nodes {
+		node.Args = []string{"--repair=none"} // or the condition would end before the burst
+	}
+
+	for _, name := range strings.Fields(state.rows) {
+		r := rowNamed(t, name)
+		runSelected(t, name, func(t *testing.T) {
+			// A burst repairs what it reads, so each starts from a copy of the data directories.
+			if c.tokens[r.bucket] == "" {
+				c.recreate(t)
+				c.createBucket(t, r.bucket)
+				state.fill(c, t, r.bucket)
+				c.copyData(t, "", ".saved")
+			}
+			c.copyData(t, ".saved", "")
+			start(t, c.nodes[:state.running]...)
+			c.awaitLightClient(t)
+			c.writeSmallKeys(t)
+			testOneBurst(t, c, r, combined)
+		})
+	}
+}
+
+func rowNamed(t *testing.T, name string) row {
+	all := slices.Concat(rows, siblingRows)
+	i := slices.IndexFunc(all, func(r row) bool { return r.name == name })
+	require.NotEqual(t, -1, i, "no row is named %s", name)
+	return all[i]
+}
+
+// copyData kills the nodes, and copies their data directories. from and to are suffixes of their names.
+func (c *cluster) copyData(t *testing.T, from, to string) {
+	require.NoError(t, proc.KillAll(c.nodes))
+	for _, node := range c.nodes {
+		require.NoError(t, os.RemoveAll(node.Data+to))
+		output, err := exec.Command("cp", "-a", node.Data+from, node.Data+to).CombinedOutput()
+		require.NoError(t, err, "%s", output)
+
+		// A node would notice a copy of this file, and start a recovery. It never changes the file in place.
+		identity := filepath.Join(node.Data+to, "node.json")
+		require.NoError(t, os.Remove(identity))
+		require.NoError(t, os.Link(filepath.Join(node.Data+from, "node.json"), identity))
+	}
+}
+
+// writeSmallKeys makes nearly all objects that a store has seen small, so that it cannot guess the size of the next.
+func (c *cluster) writeSmallKeys(t *testing.T) {
+	for first := 0; first < 10*api.MaxBatch; first += api.MaxBatch {
+		puts := repeat(`{"put":"$i","value":1}`, ",", first, first+api.MaxBatch)
+		c.mustSend(t, row{target: "POST /v1/kv/small", body: "[" + puts + "]"})
+	}
+}
+
+// fillWithoutFirstNode lets the first node miss all values.
+func (c *cluster) fillWithoutFirstNode(t *testing.T, bucket string) {
+	require.NoError(t, c.nodes[0].Kill())
+	c.fill(t, bucket)
+}
+
+// replaceWithoutFirstNode leaves the first node with earlier values, which are just large enough to be reserved.
+func (c *cluster) replaceWithoutFirstNode(t *testing.T, bucket string) {
+	const perBatch = 50
+	earlier := `{"t":1,"text":"` + strings.Repeat("x", 300_000) + `"}`
+	for first := 0; first < c.keys; first += perBatch {
+		puts := repeat(`{"put":"g/$i","value":`+earlier+`}`, ",", first, min(first+perBatch, c.keys))
+		c.mustSend(t, row{target: "POST /v1/kv/" + bucket + "?timeout=20s", body: "[" + puts + "]"})
+	}
+	c.fillWithoutFirstNode(t, bucket)
+}
+
+// fillWithoutLastNode leaves the values of the last node in hints.
+func (c *cluster) fillWithoutLastNode(t *testing.T, bucket string) {
+	require.NoError(t, c.nodes[2].Kill())
+	c.fill(t, bucket)
+}
