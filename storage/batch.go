@@ -108,7 +108,8 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 	for i, write := range locked {
 		// The size of an update is known only after it has run, so the batch is cut here.
 		isOverdue := i > 0 && time.Since(start) >= maxBatchDuration
-		if shared.stagedBytes >= maxBatchBytes || isOverdue {
+		holdsMemory := i > 0 && keyWrites[i-1].reserved > 0 // so it must not wait for more
+		if shared.stagedBytes >= maxBatchBytes || isOverdue || holdsMemory {
 			postponed = append(slices.Clone(locked[i:]), postponed...)
 			for _, write := range locked[i:] {
 				o.db.stripeOf(write.Key).Unlock()

@@ -53,8 +53,8 @@ type database struct {
 	stripes [stripeCount]stripe
 
 	// These limit the large objects and hints that are in memory. See large_objects.go.
-	largeReads    largeObjectLimit
-	largeRewrites largeObjectLimit
+	largeReads    loadLimiter
+	largeRewrites loadLimiter
 
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
 	partitions atomic.Int64
@@ -84,8 +84,8 @@ func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache
 		writeBuffer:   cfg.WriteBuffer,
 		slowScan:      cfg.SlowScan,
 		cache:         objectCache,
-		largeReads:    newLargeObjectLimit(),
-		largeRewrites: newLargeObjectLimit(),
+		largeReads:    newLoadLimiter(),
+		largeRewrites: newLoadLimiter(),
 		failure:       failureState{reports: make(chan *BrokenError, 1)},
 		large:         largeBatches{written: pacing.NewSignal()},
 		refs:          newRefCount(),

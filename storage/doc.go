@@ -45,7 +45,7 @@
 //	database      database.go, locks.go, background.go, failure.go: goleveldb, the object cache, the
 //	              lock stripes and failure reporting; scan.go, scan_cache.go: index scans;
 //	              compact_stagger.go: when goleveldb compacts; backlog.go: how far it is behind;
-//	              memtable.go: large batches that wait for a flush
+//	              memtable.go: large batches that wait for a flush; large_objects.go: limits on loading large objects
 //	diskReserve   disk_reserve.go: when the disk counts as full, and which writes are then rejected
 //
 // An object and all records derived from it (Merkle leaf, listing entry, field index entries, and

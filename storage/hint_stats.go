@@ -119,8 +119,9 @@ func (h *HintStore) HintedSize(key ring.Key) int {
 
 // sizeToReserve is HintedSize, but lets only a few hints be loaded at a time while their sizes are unknown.
 func (h *HintStore) sizeToReserve(key ring.Key) int {
+	const assumedSize = maxLargeObjectBytes / 4
 	if !h.counted.Load() {
-		return max(h.HintedSize(key), maxLargeObjectBytes/4)
+		return max(h.HintedSize(key), assumedSize)
 	}
 	return h.HintedSize(key)
 }

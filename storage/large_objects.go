@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// A tiny request can make the store load a large object or hint: a delete, a further sibling, or a read of the
-// digest. No budget of the caller covers that, so the store limits how many bytes it loads at a time. Reads and
+// A tiny request can make the store load a large object or hint: a delete, a new sibling, or a read by another
+// node. No budget of this node covers that, so the store limits how many bytes it loads at a time. Reads and
 // writes have a limit each, because reads must go on while writes stall.
 const (
 	// largeObject is the size in bytes from which an object counts. The limits on concurrent requests bound the
@@ -18,16 +18,16 @@ const (
 	maxLargeObjectBytes = 32 << 20
 )
 
-// largeObjectLimit is one of those limits. It is safe for concurrent use.
-type largeObjectLimit struct{ bytes *semaphore.Weighted }
+// loadLimiter is one of those limits. It is safe for concurrent use.
+type loadLimiter struct{ bytes *semaphore.Weighted }
 
-func newLargeObjectLimit() largeObjectLimit {
-	return largeObjectLimit{semaphore.NewWeighted(maxLargeObjectBytes)}
+func newLoadLimiter() loadLimiter {
+	return loadLimiter{semaphore.NewWeighted(maxLargeObjectBytes)}
 }
 
 // acquire waits until an object of size bytes may be loaded. The caller must pass the result to release, and must
 // not acquire more of the same limit until then.
-func (l largeObjectLimit) acquire(size int) (reserved int64) {
+func (l loadLimiter) acquire(size int) (reserved int64) {
 	if size < largeObject {
 		return 0
 	}
@@ -36,7 +36,7 @@ func (l largeObjectLimit) acquire(size int) (reserved int64) {
 	return reserved
 }
 
-func (l largeObjectLimit) release(reserved int64) {
+func (l loadLimiter) release(reserved int64) {
 	if reserved > 0 {
 		l.bytes.Release(reserved)
 	}

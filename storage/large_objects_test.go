@@ -29,18 +29,18 @@ func withUncachedStore(t *testing.T, test func(t *testing.T, s *Store)) {
 
 // assertOnlyLargeWaits fills a limit. The large operation must wait until there is room for one object of the
 // size largeObject, and the small one must not.
-func assertOnlyLargeWaits(t *testing.T, limit largeObjectLimit, large, small func()) {
+func assertOnlyLargeWaits(t *testing.T, limit loadLimiter, largeOperation, smallOperation func()) {
 	t.Helper()
 	synctest.Wait()
 	require.True(t, limit.bytes.TryAcquire(maxLargeObjectBytes))
 	done := make(chan struct{}, 1)
 	go func() {
-		large()
+		largeOperation()
 		done <- struct{}{}
 	}()
 	synctest.Wait()
 	assert.Empty(t, done, "the large operation has not waited")
-	small()
+	smallOperation()
 
 	const roomForOne = 3 * largeObject / 2
 	limit.release(roomForOne)
