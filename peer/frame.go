@@ -28,7 +28,7 @@ const (
 	flagRepair                 // OpWrite: repairs this replica; accepted even if client writes are not
 	flagMultipart              // OpWrite, OpWriteBatch: the payload is a Multipart
 	flagIfSmall                // OpRead: the limit is message.SmallObject
-	flagLimit                  // OpRead: the limit follows the key, in four bytes
+	flagLimit                  // OpRead: the limit follows the key, in four bytes. This is the last bit, but ops can share one.
 )
 
 // errFrame marks bytes that are not a frame. The rest of the stream cannot be trusted.

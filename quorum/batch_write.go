@@ -123,7 +123,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 		return
 	}
 
-	pending := slices.Clone(writes)
+	pending := slices.Clone(writes) // updateInSteps clears its slice
 	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, pending, updates, progress) })
 	if !started {
 		for _, w := range writes {
@@ -143,8 +143,8 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 
 // updateInSteps stores and sends the writes of a batch. That takes one step, unless they replace large
 // values: reading all of those could take so long that no write would be acknowledged. It refuses the
-// writes that are left after a third of the time. It clears both slices as it goes, because the objects
-// of a write are no longer charged once that has its quorum.
+// writes that are left after a third of the time. It clears the finished entries of both slices, because
+// a write's memory is released once it has reached its quorum.
 func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, updates []storage.Write, progress *batchProgress) {
 	deadline, _ := ctx.Deadline()
 	progress.lastStart = time.Now().Add(time.Until(deadline) / 3)

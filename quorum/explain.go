@@ -119,7 +119,7 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.
 	return explanation, nil
 }
 
-var errObjectHasGrown = errors.New("the object has grown while it was being read: try again")
+var errObjectHasGrown = errors.New("the object grew while it was being read: try again")
 
 // explainReplica fills in the state of the node with the given index. If withLeftover is set, a fallback
 // replica without hints reports the object that it still stores from an earlier ring. For a large
@@ -128,7 +128,7 @@ func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, with
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	start := time.Now()
-	limit := objectLimit(int64(state.size))
+	limit := sizeLimitFor(int64(state.size))
 	var reply readReply
 	if state.Role == receiptFallback {
 		reply, state.Hint = c.explainFallback(ctx, t, i, limit, withLeftover)

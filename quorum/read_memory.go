@@ -26,9 +26,9 @@ const (
 	maxWatcherBytes = 512 << 10
 )
 
-// objectLimit returns the message.ReadMode.Limit of a request that has reserved the given bytes. Replicas store the
-// same object in blocks of slightly different sizes, so it allows for a small object more.
-func objectLimit(reserved int64) int { return int(reserved) + message.SmallObject }
+// sizeLimitFor returns the message.ReadMode.Limit of a request that has reserved the given bytes. Replicas store the
+// same object in blocks of slightly different sizes, so it adds message.SmallObject as slack.
+func sizeLimitFor(reserved int64) int { return int(reserved) + message.SmallObject }
 
 // supportedLimit returns a message.ReadMode.Limit, or 0 for a node that would not understand it.
 func (c *Coordinator) supportedLimit(id ring.NodeID, limit int) int {

@@ -446,7 +446,9 @@ func TestMemoryForOneVersionDoesNotCoverALargerOne(t *testing.T) {
 					stale.coordinator.replacedMemory.Release(taken)
 					require.Nil(t, write())
 					assert.Equal(t, []string{"small"}, values(nodes[2].store.object(key)))
-					assert.NoError(t, stale.coordinator.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes), "all memory is released")
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					assert.NoError(t, stale.coordinator.replacedMemory.Acquire(ctx, "", maxReplacedBytes), "all memory is released")
 				})
 			})
 		}
@@ -474,7 +476,7 @@ func TestStaleLeaderPatchesTheLargeVersion(t *testing.T) {
 	})
 }
 
-func TestReleaseOfALargeValueWaitsForMemoryApartFromClients(t *testing.T) {
+func TestOnlyReleasesOfLargeValuesWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		settings := request.DefaultBucket
 		settings.Linearizable = true
@@ -483,37 +485,69 @@ func TestReleaseOfALargeValueWaitsForMemoryApartFromClients(t *testing.T) {
 		release := func() *request.Error {
 			return leader.TxnRegisters().Release(t.Context(), key, register.TxnID{N: 1}, nil)
 		}
+		require.NoError(t, leader.finishReplaced.Acquire(t.Context(), "", maxReplacedBytes))
 		mustWrite(t, nodes[0], key, textOfSize(message.SmallObject/2), WriteOptions{})
-		require.NoError(t, leader.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes))
-		assert.Nil(t, release(), "a small value needs no reservation")
-		leader.replacedMemory.Release(maxReplacedBytes)
+		assert.Nil(t, release(), "the release of a small value")
 
-		mustWrite(t, nodes[0], key, textOfSize(1<<20), WriteOptions{})
-		require.NoError(t, leader.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes))
-		assertNoDiskReads(t, nodes, func() { assert.ErrorContains(t, release(), "replaced_value_memory") })
+		large := textOfSize(1 << 20)
+		written, err := leader.Put(t.Context(), key, large, WriteOptions{})
+		require.NoError(t, err)
+		_, e := leader.TxnRegisters().SwapSlot(t.Context(), key, written.Context.Time, large, time.Time{})
+		assert.Nil(t, e, "the write of a slot")
+		assertNoDiskReads(t, nodes, func() { assert.ErrorContains(t, release(), "txn_release_value_memory") })
 
-		go func() { _ = leader.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes) }() // a client that was first
-		synctest.Wait()
-		time.AfterFunc(time.Millisecond, func() { leader.replacedMemory.Release(maxReplacedBytes) })
-		assert.Nil(t, release())
+		leader.finishReplaced.Release(maxReplacedBytes)
+		require.NoError(t, leader.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes))
+		assert.Nil(t, release(), "while clients hold all their memory")
 	})
 }
 
-func TestOlderNodesGetNoObjectLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, key, nodes := newColdCluster(t, request.DefaultBucket)
-		mustWrite(t, nodes[0], key, textOfSize(1<<20), WriteOptions{W: request.All})
-		coordinator := nodes[0].coordinator
-		coordinator.config.SupportsProtocol = func(_ ring.NodeID, version int) bool { return version < peer.ProtocolObjectLimits }
-		target, e := coordinator.readTarget(key, ReadOptions{})
-		require.Nil(t, e)
+// recordedLimits is a transport that records the limits in requests for single objects.
+type recordedLimits struct {
+	*memNode
+	mu     sync.Mutex
+	limits map[peer.Op]int // the highest
+}
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		reply := coordinator.readReplica(ctx, &target, 1, message.ReadMode{Limit: message.SmallObject})
-		require.NoError(t, reply.err)
-		assert.Zero(t, reply.Size)
-	})
+func (r *recordedLimits) record(op peer.Op, limit int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.limits[op] = max(r.limits[op], limit)
+}
+
+func (r *recordedLimits) Read(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, mode message.ReadMode, done func(message.ReadResult, error)) {
+	r.record(peer.OpRead, mode.Limit)
+	r.memNode.Read(ctx, to, ringVersion, key, mode, done)
+}
+
+func (r *recordedLimits) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, op peer.Op, payload []byte) ([]byte, error) {
+	if req, err := message.Decode(payload, replica.PrepareRequest{}); op == peer.OpPrepare && err == nil {
+		r.record(op, req.Limit)
+	}
+	if req, err := message.Decode(payload, replica.FallbackRequest{}); op == peer.OpFallback && err == nil {
+		r.record(op, req.Limit)
+	}
+	return r.memNode.Call(ctx, to, ringVersion, op, payload)
+}
+
+func TestOlderNodesGetNoObjectLimit(t *testing.T) {
+	for version, want := range map[int]int{peer.ProtocolObjectLimits - 1: 0, peer.ProtocolObjectLimits: message.SmallObject} {
+		synctest.Test(t, func(t *testing.T) {
+			c, key := newLinear(t, 4)
+			defer c.close()
+			synctest.Wait()
+			node := c.owners(key)[0]
+			peers := &recordedLimits{memNode: node, limits: map[peer.Op]int{}}
+			node.coordinator.config.Peers = peers
+			node.coordinator.config.SupportsProtocol = func(_ ring.NodeID, needed int) bool { return version >= needed }
+
+			mustWrite(t, node, key, text("v"), WriteOptions{})
+			_, err := node.coordinator.Explain(t.Context(), key, nil)
+			require.NoError(t, err)
+			synctest.Wait()
+			assert.Equal(t, map[peer.Op]int{peer.OpRead: want, peer.OpPrepare: want, peer.OpFallback: want}, peers.limits, "protocol %d", version)
+		})
+	}
 }
 
 // watchedUpdates is a store that counts how many results of earlier updates are still in memory.
@@ -521,10 +555,12 @@ type watchedUpdates struct {
 	*memStore
 	results   []weak.Pointer[byte]
 	mostAlive int
+	steps     int
 }
 
 func (s *watchedUpdates) WriteAll(writes []storage.Write) {
 	time.Sleep(time.Millisecond) // earlier writes reach their quorum
+	s.steps++
 	runtime.GC()
 	s.results = slices.DeleteFunc(s.results, func(result weak.Pointer[byte]) bool { return result.Value() == nil })
 	s.mostAlive = max(s.mostAlive, len(s.results))
@@ -550,7 +586,10 @@ func TestBatchKeepsNoObjectsOfFinishedWrites(t *testing.T) {
 		}
 
 		require.NoError(t, node.coordinator.Batch(t.Context(), nil, writes, nil))
-		require.NotEmpty(t, store.results)
+		require.Equal(t, len(writes), store.steps)
+		for _, write := range writes {
+			assert.NoError(t, write.Err)
+		}
 		assert.LessOrEqual(t, store.mostAlive, 1)
 	})
 }

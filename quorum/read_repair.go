@@ -142,7 +142,7 @@ func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRep
 // runRepairAttempt runs the attempt of a repair, once there is memory for a large object of the given size.
 func (c *Coordinator) runRepairAttempt(ctx context.Context, a *readAttempt, size int64) (ReadResult, *request.Error) {
 	if size > 0 {
-		reserved, e := c.awaitReplacedMemory(ctx, &a.target, size)
+		reserved, e := awaitReplacedMemory(ctx, c.replacedMemory, &a.target, size)
 		if e != nil {
 			return ReadResult{}, e
 		}

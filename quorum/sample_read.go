@@ -169,6 +169,8 @@ type readCheck struct {
 	weight uint64
 	began  uint64 // see wallClockAtStart
 
+	reserved int64 // bytes of Config.Memory
+
 	used     tally.Set // the replicas that served the read
 	served   vclock.Object
 	took     time.Duration
@@ -191,12 +193,9 @@ func (a *readAttempt) maybeCheck(level staleness.ReadLevel, first *firstReplies,
 	if !ok {
 		return
 	}
-	release := func() {
+	if c.checks.inProgress.Add(1) > maxChecks {
 		c.checks.inProgress.Add(-1)
 		c.config.Memory.Release(reserved)
-	}
-	if c.checks.inProgress.Add(1) > maxChecks {
-		release()
 		return
 	}
 
@@ -206,6 +205,7 @@ func (a *readAttempt) maybeCheck(level staleness.ReadLevel, first *firstReplies,
 		target:      a.target,
 		level:       level,
 		weight:      every,
+		reserved:    reserved,
 		began:       a.wallClockAtStart(),
 		used:        a.tally.ObjectKnown,
 		served:      result,
@@ -215,8 +215,9 @@ func (a *readAttempt) maybeCheck(level staleness.ReadLevel, first *firstReplies,
 		nearestTook: nearestTook,
 	}
 	c.tasks.run(func() {
-		defer release()
 		check.run()
+		c.checks.inProgress.Add(-1)
+		c.config.Memory.Release(check.reserved)
 	})
 }
 
@@ -238,6 +239,10 @@ func (check *readCheck) run() {
 		case reply = <-replies:
 		case <-timeout.C:
 			asked = 0
+			continue
+		}
+		if reply.Size > 0 && check.askAgain(&reply, replies) {
+			asked++
 			continue
 		}
 		object, ok := decodeCheckReply(&reply)
@@ -273,35 +278,47 @@ func (check *readCheck) run() {
 	check.c.config.Samples.RecordRead(time.Now(), t.key.Bucket, samples)
 }
 
-// askOthers sends a read to each reachable owner that did not serve the client. The calls to other
-// nodes bypass the health table, so that a check can never open a circuit breaker or change a ranking.
-func (check *readCheck) askOthers() (_ <-chan readReply, asked int) {
-	c := check.c
+// askOthers sends a read to each reachable owner that did not serve the client.
+func (check *readCheck) askOthers() (_ chan readReply, asked int) {
 	t := &check.target
 	now := time.Now()
-	deadline := now.Add(checkTimeout)
 	replies := make(chan readReply, t.ownerCount)
-	limit := objectLimit(int64(vclock.EncodedSize(check.served))) // which is what the check has reserved
 	for i, id := range t.owners() {
-		if check.used.Has(i) || c.checkReachable(id, now) != nil {
-			continue
-		}
-		deliver := func(result message.ReadResult, err error) {
-			replies <- readReply{ReadResult: result, index: int32(i), err: err, took: time.Since(now)}
-		}
-		mode := message.ReadMode{Limit: c.supportedLimit(id, limit)}
-		if id != c.self {
-			c.config.Peers.Read(deadlineContext{deadline}, id, t.layout.Version(), t.key, mode, deliver)
-			asked++
-		} else if c.startDiskWork(0, func() { deliver(c.replica.Read(id, t.layout.Version(), t.key, mode)) }) {
+		isCandidate := !check.used.Has(i) && check.c.checkReachable(id, now) == nil
+		if isCandidate && check.ask(i, int64(vclock.EncodedSize(check.served)), replies) {
 			asked++
 		}
 	}
 	return replies, asked
 }
 
-// decodeCheckReply returns the object of a reply. A replica that fails, or has a far larger object, is left out of
-// the comparison.
+// askAgain asks for an object that is far larger than the one that was served, if there is memory for it.
+func (check *readCheck) askAgain(reply *readReply, replies chan<- readReply) bool {
+	reserved, ok := check.c.config.Memory.TryAcquire(int64(reply.Size), 0)
+	check.reserved += reserved
+	return ok && check.ask(int(reply.index), int64(reply.Size), replies)
+}
+
+// ask sends a read for an object of the given size, and reports whether a reply follows. The calls to other
+// nodes bypass the health table, so that a check can never open a circuit breaker or change a ranking.
+func (check *readCheck) ask(i int, size int64, replies chan<- readReply) bool {
+	c := check.c
+	t := &check.target
+	id := t.replicas[i]
+	now := time.Now()
+	mode := message.ReadMode{Limit: c.supportedLimit(id, sizeLimitFor(size))}
+	deliver := func(result message.ReadResult, err error) {
+		replies <- readReply{ReadResult: result, index: int32(i), err: err, took: time.Since(now)}
+	}
+	if id == c.self {
+		return c.startDiskWork(0, func() { deliver(c.replica.Read(id, t.layout.Version(), t.key, mode)) })
+	}
+	c.config.Peers.Read(deadlineContext{now.Add(checkTimeout)}, id, t.layout.Version(), t.key, mode, deliver)
+	return true
+}
+
+// decodeCheckReply returns the object of a reply. A replica that fails, or for whose object there is no memory, is
+// left out of the comparison.
 func decodeCheckReply(reply *readReply) (object vclock.Object, ok bool) {
 	if reply.err != nil || reply.Size > 0 {
 		return vclock.Object{}, false

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/staleness"
@@ -70,6 +71,27 @@ func TestStalenessIsSampledInEveryBucketType(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCheckReservesAValueThatTheReadHasMissed(t *testing.T) {
+	withStaleOwner(t, request.DefaultBucket, func(t *testing.T, c *cluster, stale *memNode, key ring.Key, samples *staleness.Recorder) {
+		large, _ := vclock.Object{}.Put(999, vclock.Object{}.Clock, vclock.Sibling{Time: 1, Value: make([]byte, 1<<20)})
+		others := c.owners(key)[1:]
+		for _, node := range others {
+			mustMerge(t, node, key, large)
+			node.store.set(func() { node.store.cold = true })
+		}
+		memory := budget.New("request_memory", readMemoryLimit)
+		stale.coordinator.config.Memory = memory
+
+		taken, _ := memory.TryAcquire(readMemoryLimit, 0)
+		assertNoDiskReads(t, others, func() { readTimes(t, stale, key, ReadOptions{R: 1}, 20) })
+
+		memory.Release(taken)
+		readTimes(t, stale, key, ReadOptions{R: 1}, 20)
+		assert.NotZero(t, samples.Totals().Served[staleness.ReadOne].Stale, "stale reads that were found")
+		assert.Zero(t, memory.Used())
+	})
 }
 
 func TestLinearizableReadsAreNotSampled(t *testing.T) {

@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -36,7 +37,8 @@ func (w *write) reserveReplaced(ctx context.Context) *request.Error {
 	return w.reserveReplacedSize(ctx, int64(size))
 }
 
-// localRegisterSize is storedSize for a prepare phase.
+// localRegisterSize is storedSize for a prepare phase. A write that finishes a transaction waits only briefly
+// for the disk.
 func (p *proposer) localRegisterSize(ctx context.Context) int64 {
 	if !p.options.register.finishesTxn {
 		return int64(p.storedSize(ctx))
@@ -46,18 +48,14 @@ func (p *proposer) localRegisterSize(ctx context.Context) int64 {
 	return int64(p.storedSize(ctx))
 }
 
-// finishingUser queues the writes that finish transactions apart from all clients. No user can have this name.
-const finishingUser = "(transactions)"
-
 // reserveRegister is reserveReplacedSize for a prepare phase. Other requests may be waiting for a write that
-// finishes a transaction, so that reserves only a large register, and does not queue behind them; see lane.
+// finishes a transaction, so among those, only the release of a large value waits. A slot is reused, so
+// the record that it replaces may be that of another user's transaction.
 func (p *proposer) reserveRegister(ctx context.Context, size int64) *request.Error {
-	finishesTxn := p.options.register.finishesTxn
-	switch {
-	case size < minReplacedBytes, finishesTxn && size < message.SmallObject:
+	options := &p.options.register
+	releasesLargeValue := options.step != nil && size >= message.SmallObject
+	if size < minReplacedBytes || options.finishesTxn && !releasesLargeValue {
 		return nil
-	case finishesTxn:
-		return p.reserveReplacedSize(request.WithUser(ctx, finishingUser), size)
 	}
 	return p.reserveReplacedSize(ctx, size)
 }
@@ -68,18 +66,18 @@ func (w *write) reserveReplacedSize(ctx context.Context, size int64) (e *request
 		return nil
 	}
 	w.releaseReplaced()
-	w.replacedBytes, e = w.c.awaitReplacedMemory(ctx, w.target, size)
+	w.replacedBytes, e = awaitReplacedMemory(ctx, w.lane().replaced, w.target, size)
 	return e
 }
 
 // awaitReplacedMemory reserves the memory to read an object from all replicas, and to write it back. The
 // caller must release the bytes that it returns.
-func (c *Coordinator) awaitReplacedMemory(ctx context.Context, t *target, size int64) (int64, *request.Error) {
+func awaitReplacedMemory(ctx context.Context, memory *budget.Queue, t *target, size int64) (int64, *request.Error) {
 	// A write that starts too late would time out with an unknown outcome. One that gives up here is not applied.
 	ctx, cancel := withHalfDeadline(ctx)
 	defer cancel()
 	bytes := replacedBytesFor(t, size)
-	if err := c.replacedMemory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
+	if err := memory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
 		return 0, request.LimitError(err)
 	}
 	return bytes, nil
@@ -108,7 +106,7 @@ func (w *write) read(ctx context.Context, options ReadOptions) (ReadResult, *req
 // releaseReplaced undoes reserveReplaced.
 func (w *write) releaseReplaced() {
 	if w.replacedBytes > 0 {
-		w.c.replacedMemory.Release(w.replacedBytes)
+		w.lane().replaced.Release(w.replacedBytes)
 		w.replacedBytes = 0
 	}
 }

@@ -33,7 +33,8 @@ func (r *Replica) HandlePrepare(_ context.Context, _ ring.NodeID, ringVersion ui
 
 // Prepare promises a ballot for all registers in the replica group of a key, unless a higher ballot
 // was promised before. It returns the promise in effect and, if that is the requested one, the
-// stored object of the key, unless the proposer already has it, or has no memory for it.
+// stored object of the key, unless the proposer already has it. Of an object that reaches the
+// request's limit, it returns only the size.
 func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response PrepareResponse, err error) {
 	own, group, err := r.admitRead(ringVersion, req.Key)
 	if err != nil {
