@@ -131,7 +131,7 @@ func runSelected(t *testing.T, name string, test func(*testing.T)) {
 	}
 }
 
-// testCell prepares the data for a row, and then is testOneBurst.
+// testCell prepares the data for a row, and then calls testOneBurst.
 func testCell(t *testing.T, c *cluster, r row, b behavior) int {
 	if !c.isUsable {
 		c.recreate(t)
@@ -147,16 +147,15 @@ func testCell(t *testing.T, c *cluster, r row, b behavior) int {
 	if r.traits&deletes != 0 {
 		c.fill(t, r.bucket)
 	}
-	return testOneBurst(t, c, r, b)
+	return testOneBurst(t, c, c.nodes, r, b)
 }
 
-// testOneBurst sends one burst, and returns the highest resident memory of a node in MiB. That includes
-// what the node has kept from earlier cells.
-func testOneBurst(t *testing.T, c *cluster, r row, b behavior) int {
+// testOneBurst sends one burst, which the given nodes must survive. It returns the highest resident memory
+// of a node in MiB, including what the node has kept from earlier cells.
+func testOneBurst(t *testing.T, c *cluster, nodes []*proc.Process, r row, b behavior) int {
 	if *asAdmin {
 		r.traits |= unshared
 	}
-	nodes := c.running()
 	c.resetPeaks(t)
 	stopLightClient := c.startLightClient(t, r)
 	results := c.burst(t, r, b, *clients, *patience)

@@ -70,21 +70,24 @@ func testCondition(t *testing.T, program string, size int, state condition) {
 		node.Args = []string{"--repair=none"} // or the condition would end before the burst
 	}
 
+	savedBucket := ""
 	for _, name := range strings.Fields(state.rows) {
 		r := rowNamed(t, name)
 		runSelected(t, name, func(t *testing.T) {
 			// A burst repairs what it reads, so each starts from a copy of the data directories.
-			if c.tokens[r.bucket] == "" {
+			if savedBucket != r.bucket {
+				savedBucket = ""
 				c.recreate(t)
 				c.createBucket(t, r.bucket)
 				state.fill(c, t, r.bucket)
 				c.copyData(t, "", ".saved")
+				savedBucket = r.bucket
 			}
 			c.copyData(t, ".saved", "")
 			start(t, c.nodes[:state.running]...)
 			c.awaitLightClient(t)
 			c.writeSmallKeys(t)
-			testOneBurst(t, c, r, combined)
+			testOneBurst(t, c, c.nodes[:state.running], r, combined)
 		})
 	}
 }
@@ -111,7 +114,7 @@ func (c *cluster) copyData(t *testing.T, from, to string) {
 	}
 }
 
-// writeSmallKeys makes nearly all objects that a store has seen small, so that it cannot guess the size of the next.
+// writeSmallKeys mixes the large values with many recent small ones, as in most real stores.
 func (c *cluster) writeSmallKeys(t *testing.T) {
 	for first := 0; first < 10*api.MaxBatch; first += api.MaxBatch {
 		puts := repeat(`{"put":"$i","value":1}`, ",", first, first+api.MaxBatch)
