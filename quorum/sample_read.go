@@ -169,7 +169,8 @@ type readCheck struct {
 	weight uint64
 	began  uint64 // see wallClockAtStart
 
-	reserved int64 // bytes of Config.Memory
+	start    time.Time // of the check, whose requests all end checkTimeout later
+	reserved int64     // bytes of Config.Memory
 
 	used     tally.Set // the replicas that served the read
 	served   vclock.Object
@@ -205,6 +206,7 @@ func (a *readAttempt) maybeCheck(level staleness.ReadLevel, first *firstReplies,
 		target:      a.target,
 		level:       level,
 		weight:      every,
+		start:       time.Now(),
 		reserved:    reserved,
 		began:       a.wallClockAtStart(),
 		used:        a.tally.ObjectKnown,
@@ -281,10 +283,9 @@ func (check *readCheck) run() {
 // askOthers sends a read to each reachable owner that did not serve the client.
 func (check *readCheck) askOthers() (_ chan readReply, asked int) {
 	t := &check.target
-	now := time.Now()
 	replies := make(chan readReply, t.ownerCount)
 	for i, id := range t.owners() {
-		isCandidate := !check.used.Has(i) && check.c.checkReachable(id, now) == nil
+		isCandidate := !check.used.Has(i) && check.c.checkReachable(id, check.start) == nil
 		if isCandidate && check.ask(i, int64(vclock.EncodedSize(check.served)), replies) {
 			asked++
 		}
@@ -305,15 +306,14 @@ func (check *readCheck) ask(i int, size int64, replies chan<- readReply) bool {
 	c := check.c
 	t := &check.target
 	id := t.replicas[i]
-	now := time.Now()
 	mode := message.ReadMode{Limit: c.supportedLimit(id, sizeLimitFor(size))}
 	deliver := func(result message.ReadResult, err error) {
-		replies <- readReply{ReadResult: result, index: int32(i), err: err, took: time.Since(now)}
+		replies <- readReply{ReadResult: result, index: int32(i), err: err, took: time.Since(check.start)}
 	}
 	if id == c.self {
 		return c.startDiskWork(0, func() { deliver(c.replica.Read(id, t.layout.Version(), t.key, mode)) })
 	}
-	c.config.Peers.Read(deadlineContext{now.Add(checkTimeout)}, id, t.layout.Version(), t.key, mode, deliver)
+	c.config.Peers.Read(deadlineContext{check.start.Add(checkTimeout)}, id, t.layout.Version(), t.key, mode, deliver)
 	return true
 }
 
