@@ -79,12 +79,13 @@ func (o *Objects) WriteAll(writes []Write) {
 	}
 	defer o.db.refs.release()
 
+	arrivedAt := time.Now()
 	for len(pending) > 0 {
 		if err := o.db.checkWritable(); err != nil {
 			failWrites(pending, fmt.Errorf("write: %w", err))
 			return
 		}
-		pending = o.writeBatch(pending)
+		pending = o.writeBatch(pending, arrivedAt)
 	}
 }
 
@@ -95,7 +96,7 @@ func failWrites(writes []*Write, err error) {
 }
 
 // writeBatch performs as many writes as fit into one batch, and returns the others.
-func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
+func (o *Objects) writeBatch(writes []*Write, arrivedAt time.Time) (postponed []*Write) {
 	locked, postponed := o.lockOnePerStripe(writes)
 
 	// goleveldb finds keys faster in ascending order.
@@ -120,6 +121,7 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 
 		w := o.newKeyWrite(write.Key)
 		w.shared = shared
+		w.arrivedAt = arrivedAt
 		keyWrites[i] = w
 		if write.Update != nil {
 			write.Object, write.Digest, write.Err = o.updateLocked(w, write.Update)

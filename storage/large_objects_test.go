@@ -27,8 +27,8 @@ func withUncachedStore(t *testing.T, test func(t *testing.T, s *Store)) {
 	})
 }
 
-// assertOnlyLargeWaits fills a limit. The large operation must wait until there is room for one object of the
-// size largeObject, and the small one must not.
+// assertOnlyLargeWaits fills a limit. The large operation must wait until there is room for one object, and
+// the small one must not.
 func assertOnlyLargeWaits(t *testing.T, limit loadLimiter, largeOperation, smallOperation func()) {
 	t.Helper()
 	synctest.Wait()
@@ -42,7 +42,7 @@ func assertOnlyLargeWaits(t *testing.T, limit loadLimiter, largeOperation, small
 	assert.Empty(t, done, "the large operation has not waited")
 	smallOperation()
 
-	const roomForOne = 3 * largeObject / 2
+	const roomForOne = minUnpacedBytes
 	limit.release(roomForOne)
 	<-done
 	assert.True(t, limit.bytes.TryAcquire(roomForOne), "the memory is not released")
@@ -72,6 +72,54 @@ func TestMergeIntoALargeObjectWaitsForMemory(t *testing.T) {
 	})
 }
 
+func TestUnpacedRewritesAreRefusedInsteadOfQueued(t *testing.T) {
+	withUncachedStore(t, func(t *testing.T, s *Store) {
+		for i := range 4 {
+			mustPut(t, s, testKey(i), strings.Repeat("x", 2*largeObject))
+		}
+		results := make(chan error, 1)
+		start := func(key, bytes int) {
+			go func() {
+				_, err := s.MergeWrite(testKey(key), encodedVersion(99, bytes))
+				results <- err
+			}()
+			synctest.Wait()
+		}
+		fill := func() { require.True(t, s.db.largeRewrites.bytes.TryAcquire(maxLargeObjectBytes)) }
+		empty := func() { s.db.largeRewrites.release(maxLargeObjectBytes) }
+
+		fill()
+		start(0, 1)
+		require.Empty(t, results, "the first such write waits")
+		time.Sleep(2 * maxUnpacedDelay)
+		s.db.unpaced.record()
+		empty()
+		assert.ErrorIs(t, <-results, tooManyRewritesError{}, "a write that was waiting")
+		time.Sleep(unpacedPeriod)
+
+		start(0, 1)
+		require.NoError(t, <-results)
+		start(1, 1)
+		require.NoError(t, <-results, "a write that need not wait")
+
+		fill()
+		start(2, 1)
+		assert.ErrorIs(t, <-results, tooManyRewritesError{}, "a write that would have to wait")
+		wantValues(t, s, testKey(2), strings.Repeat("x", 2*largeObject))
+		start(3, 2*largeObject)
+		assert.Empty(t, results, "a write that was paced by its size waits")
+		empty()
+		assert.NoError(t, <-results)
+
+		time.Sleep(unpacedPeriod)
+		fill()
+		start(2, 1)
+		assert.Empty(t, results, "a later write waits again")
+		empty()
+		assert.NoError(t, <-results)
+	})
+}
+
 // Objects that are too small to be reserved still fill a batch.
 func TestPreviousObjectsCountTowardABatch(t *testing.T) {
 	withUncachedStore(t, func(t *testing.T, s *Store) {
@@ -88,7 +136,7 @@ func TestPreviousObjectsCountTowardABatch(t *testing.T) {
 		for i := range writes {
 			pending = append(pending, &writes[i])
 		}
-		assert.Len(t, s.writeBatch(pending), len(writes)/2, "writes that are left for the next batch")
+		assert.Len(t, s.writeBatch(pending, time.Now()), len(writes)/2, "writes that are left for the next batch")
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
@@ -51,7 +52,8 @@ func (o *Objects) Merge(key ring.Key, object []byte) error {
 }
 
 // MergeWrite is Merge for a client's write. more reports whether the stored object now contains
-// more than object, such as a concurrent sibling.
+// more than object, such as a concurrent sibling. It may refuse an object that is far smaller than the
+// stored one as overloaded; see unpacedRewrites.
 func (o *Objects) MergeWrite(key ring.Key, object []byte) (more bool, err error) {
 	return o.merge(key, object, fromClient)
 }
@@ -65,11 +67,13 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 		return false, fmt.Errorf("merge: %w", err)
 	}
 
+	arrivedAt := time.Now()
 	w, err := o.beginWrite(key)
 	if err != nil {
 		return false, err
 	}
 	group := w.group
+	w.arrivedAt = arrivedAt
 	w.isRepair = source != fromClient
 	w.skipOnChange = w.isRepair && !o.recovery.CountsInReadQuorum(group)
 	more, objectsMissing, err := o.mergeLocked(w, object, source)
@@ -97,13 +101,6 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if err := o.groups.checkGeneration(w.key.Bucket); err != nil {
 		return false, false, err
 	}
-	if err := o.loadOldValue(w); err != nil {
-		return false, false, err
-	}
-	if w.isUnchangedBy(encoded) {
-		return false, false, o.countUnchangedWrite()
-	}
-
 	received, err := vclock.DecodeObject(encoded)
 	if err != nil {
 		return false, false, fmt.Errorf("decode object to merge: %w", err)
@@ -111,6 +108,17 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if received.Empty() {
 		return false, false, nil
 	}
+	if source == fromClient && !received.IsRegister() { // a register replaces the stored one
+		w.pacedBytes = len(encoded)
+	}
+
+	if err := o.loadOldValue(w); err != nil {
+		return false, false, err
+	}
+	if w.isUnchangedBy(encoded) {
+		return false, false, o.countUnchangedWrite()
+	}
+
 	old, err := o.db.decodeValue(w.key, w.oldValue)
 	if err != nil {
 		return false, false, err
@@ -162,6 +170,9 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 
 	if w.isUnchangedBy(w.newValue[record.DigestLen:]) {
 		return more, objectsMissing, o.countUnchangedWrite()
+	}
+	if w.exceedsPacedBytes(len(w.newValue)) {
+		o.db.unpaced.record()
 	}
 	return more, objectsMissing, o.replaceObject(w, w.newValue, old, result)
 }
