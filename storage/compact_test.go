@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
@@ -111,7 +112,7 @@ func TestReclaimingWaitsForHeavyWrites(t *testing.T) {
 	})
 }
 
-// Continuous writes do not keep a manual compaction from ending. goleveldb would compact nothing
+// A writer that obeys the backlog does not keep a manual compaction from ending. goleveldb would compact nothing
 // else meanwhile, and tables of other ranges would pile up.
 func TestManualCompactionEndsUnderLoad(t *testing.T) {
 	const keys, most = 500, 300
@@ -135,13 +136,16 @@ func TestManualCompactionEndsUnderLoad(t *testing.T) {
 		return nil
 	})()
 	merged := make(chan error, 1)
-	go func() { merged <- s.space.compactRange(s.space.partitionKeyRanges(0, 1)[0]) }()
+	go func() { merged <- s.db.compactManually(s.space.partitionKeyRanges(0, 1)[0]) }()
 	for n := range most {
 		select {
 		case err := <-merged:
 			assert.NoError(t, err)
 			return
 		case <-fill:
+			if s.Backlog() >= admission.Paced {
+				continue
+			}
 			for i := range 10 {
 				mustPut(t, s, testKey((10*n+i)%keys), noise(rng, 2000))
 			}
