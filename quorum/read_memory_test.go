@@ -502,6 +502,44 @@ func TestOnlyReleasesOfLargeValuesWaitForMemory(t *testing.T) {
 	})
 }
 
+// refusingStore refuses all merges that a store may refuse, except for the first.
+type refusingStore struct {
+	*memStore
+	merges atomic.Int32
+}
+
+func (s *refusingStore) MergeWrite(key ring.Key, object []byte) (bool, error) {
+	if s.merges.Add(1) > 1 {
+		return false, replica.ErrCompactionBehind
+	}
+	return s.memStore.MergeWrite(key, object)
+}
+
+func (s *refusingStore) WriteAll(writes []storage.Write) {
+	for i := range writes {
+		merge := s.MergeWrite
+		if writes[i].MustWait {
+			merge = s.memStore.MergeWrite
+		}
+		writes[i].More, writes[i].Err = merge(writes[i].Key, writes[i].Object)
+	}
+}
+
+// The first round makes the replicas rewrite the large value, and must not get the second one refused.
+func TestSecondRoundOverALargeValueIsNotRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, key, nodes := newColdCluster(t, request.DefaultBucket)
+		large, _ := vclock.Object{}.Put(999, vclock.Object{}.Clock, vclock.Sibling{Time: 1, Value: make([]byte, 1<<20)})
+		for _, node := range nodes[1:] {
+			mustMerge(t, node, key, large)
+			node.coordinator.store.Local = &refusingStore{memStore: node.store}
+		}
+
+		mustWrite(t, nodes[0], key, text("small"), WriteOptions{W: request.All})
+		assert.Equal(t, []string{"small"}, values(nodes[1].store.object(key)))
+	})
+}
+
 // recordedLimits is a transport that records the limits in requests for single objects.
 type recordedLimits struct {
 	*memNode

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -68,6 +69,10 @@ type fanOut struct {
 	// endsIfPreempted is set for Paxos proposals, which retry at once instead of waiting for a
 	// quorum.
 	endsIfPreempted bool
+
+	// dropsLargeVersion is set for the second round of a blind write that has found a large version. If its
+	// object is small, it is sent as a repair: replicas may refuse other small writes to large objects.
+	dropsLargeVersion bool
 }
 
 // The states of a fanOut. The request and the store's goroutine race for the transitions out of
@@ -94,7 +99,7 @@ type roundResult struct {
 	replicaHadMore bool // see fanOut
 }
 
-// initFanOut initializes a zero fanOut for the current target.
+// initFanOut initializes a new fanOut for the current target.
 func (w *write) initFanOut(f *fanOut) {
 	t := w.target
 	f.c = w.c
@@ -328,6 +333,7 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 		// A pending owner that is still receiving data need not sync. It syncs everything before any
 		// quorum depends on it.
 		write := replicaWrite{index: i, object: f.object, sync: durable && t.readableReplicas().Has(i)}
+		write.repair = f.dropsLargeVersion && len(f.object) <= admission.SmallWrite
 		if deliveries != nil {
 			write.delivery = deliveries[i]
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -140,7 +141,8 @@ func (w *write) tryReplaceMissedVersions(ctx context.Context, written vclock.Obj
 	var ack roundResult
 	switch {
 	case w.target.selfIsCountedOwner(), w.role == roleFallback && w.target.allowsFallbackCoordinator(w.c.self):
-		ack, e = w.updateAndReplicate(ctx, new(fanOut), func(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
+		f := &fanOut{dropsLargeVersion: vclock.EncodedSize(all) >= message.SmallObject}
+		ack, e = w.updateAndReplicate(ctx, f, func(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 			return w.version.ReplaceOlderVersions(vclock.MergeObjects(stored, all), timestampFloor)
 		})
 	case needsNewVersion || w.target.self >= 0:

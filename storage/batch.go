@@ -23,6 +23,9 @@ type Write struct {
 	// Object is the object to merge. After an update it is the stored object, which the caller owns.
 	Object []byte
 
+	// MustWait makes a merge wait for memory, where MergeWrite would refuse it.
+	MustWait bool
+
 	Digest uint64 // after an update: the digest of Object
 	More   bool   // after a merge: whether the store holds more than Object
 	Err    error  // the error of this write, or of the batch that contained it
@@ -121,12 +124,13 @@ func (o *Objects) writeBatch(writes []*Write, arrivedAt time.Time) (postponed []
 
 		w := o.newKeyWrite(write.Key)
 		w.shared = shared
-		w.arrivedAt = arrivedAt
 		keyWrites[i] = w
 		if write.Update != nil {
 			write.Object, write.Digest, write.Err = o.updateLocked(w, write.Update)
 			continue
 		}
+		w.mayBeRefused = !write.MustWait
+		w.arrivedAt = arrivedAt
 		var objectsMissing bool
 		write.More, objectsMissing, write.Err = o.mergeLocked(w, write.Object, fromClient)
 		if objectsMissing {

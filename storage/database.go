@@ -55,7 +55,7 @@ type database struct {
 	// These limit the large objects and hints that are in memory. See large_objects.go.
 	largeReads    loadLimiter
 	largeRewrites loadLimiter
-	unpaced       unpacedRewrites
+	blindRewrites blindRewrites
 
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
 	partitions atomic.Int64

@@ -44,41 +44,43 @@ func (l loadLimiter) release(reserved int64) {
 	}
 }
 
-// A coordinator that has missed a large object takes a write to its key for a small one, and does not pace it. Each
-// replica then stores the large object again, beside the new version. Hundreds of such unpaced writes would occupy
-// the workers that all other writes need. So once a replica has seen one, it refuses to queue them.
+// A coordinator that has missed a large object takes a write to its key for a small one, which admission control
+// does not delay. Each replica then stores the large object again, beside the new version. Hundreds of these blind
+// rewrites would occupy the workers that all other writes need. A replica cannot recognize one without loading the
+// object. So after it has seen one, it refuses to queue any small write to a large object.
 const (
-	// unpacedPeriod is how long it does so.
-	unpacedPeriod = time.Second
+	// blindRewritePeriod is how long one blind rewrite has that effect.
+	blindRewritePeriod = time.Second
 
-	// maxUnpacedDelay is how long they may have waited meanwhile, for their stripes or for earlier writes of a batch.
-	maxUnpacedDelay = 250 * time.Millisecond
+	// maxBlindRewriteDelay is how long such a write may have waited during that period, for example for its stripe.
+	maxBlindRewriteDelay = 250 * time.Millisecond
 
-	// minUnpacedBytes is the least that each reserves, which lets eight run at a time.
-	minUnpacedBytes = maxLargeObjectBytes / 8
+	// minBlindRewriteBytes is the least that it reserves during that period, which lets eight run at a time.
+	minBlindRewriteBytes = maxLargeObjectBytes / 8
 )
 
-// unpacedRewrites remembers when the store has last seen an unpaced write. The zero value is ready to use. It is
-// safe for concurrent use.
-type unpacedRewrites struct{ seenAt atomic.Pointer[time.Time] }
+// blindRewrites remembers when the store has last seen a blind rewrite. The zero value is ready to use. It is safe
+// for concurrent use.
+type blindRewrites struct{ seenAt atomic.Pointer[time.Time] }
 
-func (u *unpacedRewrites) record() { u.seenAt.Store(new(time.Now())) }
+func (b *blindRewrites) record() { b.seenAt.Store(new(time.Now())) }
 
-func (u *unpacedRewrites) isRecent() bool {
-	seenAt := u.seenAt.Load()
-	return seenAt != nil && time.Since(*seenAt) < unpacedPeriod
+func (b *blindRewrites) isRecent() bool {
+	seenAt := b.seenAt.Load()
+	return seenAt != nil && time.Since(*seenAt) < blindRewritePeriod
 }
 
-// acquire is loadLimiter.acquire for a write that may turn out to be unpaced. After an error, nothing is reserved.
-func (u *unpacedRewrites) acquire(limiter loadLimiter, size int, arrivedAt time.Time) (reserved int64, _ error) {
-	reserved = min(max(int64(size), minUnpacedBytes), maxLargeObjectBytes)
-	if !limiter.bytes.TryAcquire(reserved) {
-		if u.isRecent() {
+// acquire is loadLimiter.acquire for a small write to a large object. After an error, nothing is reserved.
+func (b *blindRewrites) acquire(limiter loadLimiter, size int, arrivedAt time.Time) (reserved int64, _ error) {
+	if b.isRecent() {
+		reserved = min(max(int64(size), minBlindRewriteBytes), maxLargeObjectBytes)
+		if !limiter.bytes.TryAcquire(reserved) {
 			return 0, tooManyRewritesError{}
 		}
-		limiter.acquire(int(reserved))
+	} else {
+		reserved = limiter.acquire(size)
 	}
-	if u.isRecent() && time.Since(arrivedAt) > maxUnpacedDelay {
+	if b.isRecent() && time.Since(arrivedAt) > maxBlindRewriteDelay {
 		limiter.release(reserved)
 		return 0, tooManyRewritesError{}
 	}
@@ -88,7 +90,7 @@ func (u *unpacedRewrites) acquire(limiter loadLimiter, size int, arrivedAt time.
 type tooManyRewritesError struct{}
 
 func (tooManyRewritesError) Error() string {
-	return "too many small writes are replacing large values that their coordinator has missed"
+	return "it is rewriting too many large values for a node that has missed them: send fewer concurrent writes, or use another node"
 }
 
 // NotApplied reports that nothing was stored.

@@ -42,7 +42,7 @@ func assertOnlyLargeWaits(t *testing.T, limit loadLimiter, largeOperation, small
 	assert.Empty(t, done, "the large operation has not waited")
 	smallOperation()
 
-	const roomForOne = minUnpacedBytes
+	const roomForOne = 3 * largeObject / 2
 	limit.release(roomForOne)
 	<-done
 	assert.True(t, limit.bytes.TryAcquire(roomForOne), "the memory is not released")
@@ -60,7 +60,7 @@ func TestMergeIntoALargeObjectWaitsForMemory(t *testing.T) {
 		var writes []Write
 		for i := range 2 {
 			mustPut(t, s, testKey(i), strings.Repeat("x", largeObject))
-			writes = append(writes, Write{Key: testKey(i), Object: encodedVersion(99, 1)})
+			writes = append(writes, Write{Key: testKey(i), Object: encodedVersion(99, 1), MustWait: true})
 		}
 		assertOnlyLargeWaits(t, s.db.largeRewrites,
 			func() { s.WriteAll(writes) },
@@ -72,7 +72,7 @@ func TestMergeIntoALargeObjectWaitsForMemory(t *testing.T) {
 	})
 }
 
-func TestUnpacedRewritesAreRefusedInsteadOfQueued(t *testing.T) {
+func TestBlindRewritesAreRefusedInsteadOfQueued(t *testing.T) {
 	withUncachedStore(t, func(t *testing.T, s *Store) {
 		for i := range 4 {
 			mustPut(t, s, testKey(i), strings.Repeat("x", 2*largeObject))
@@ -91,11 +91,11 @@ func TestUnpacedRewritesAreRefusedInsteadOfQueued(t *testing.T) {
 		fill()
 		start(0, 1)
 		require.Empty(t, results, "the first such write waits")
-		time.Sleep(2 * maxUnpacedDelay)
-		s.db.unpaced.record()
+		time.Sleep(2 * maxBlindRewriteDelay)
+		s.db.blindRewrites.record()
 		empty()
 		assert.ErrorIs(t, <-results, tooManyRewritesError{}, "a write that was waiting")
-		time.Sleep(unpacedPeriod)
+		time.Sleep(blindRewritePeriod)
 
 		start(0, 1)
 		require.NoError(t, <-results)
@@ -107,16 +107,44 @@ func TestUnpacedRewritesAreRefusedInsteadOfQueued(t *testing.T) {
 		assert.ErrorIs(t, <-results, tooManyRewritesError{}, "a write that would have to wait")
 		wantValues(t, s, testKey(2), strings.Repeat("x", 2*largeObject))
 		start(3, 2*largeObject)
-		assert.Empty(t, results, "a write that was paced by its size waits")
+		assert.Empty(t, results, "a large write waits")
 		empty()
 		assert.NoError(t, <-results)
 
-		time.Sleep(unpacedPeriod)
+		time.Sleep(blindRewritePeriod)
+		stored, _, err := s.Get(testKey(3))
+		require.NoError(t, err)
+		large, err := vclock.DecodeObject(stored)
+		require.NoError(t, err)
+		deleted, _ := large.Put(99, large.Clock, vclock.Sibling{Time: large.MaxTime() + 1, Tombstone: true})
+		_, err = s.MergeWrite(testKey(3), vclock.AppendObject(nil, deleted))
+		require.NoError(t, err)
+		assert.False(t, s.db.blindRewrites.isRecent(), "after an ordinary delete")
+
 		fill()
 		start(2, 1)
 		assert.Empty(t, results, "a later write waits again")
 		empty()
 		assert.NoError(t, <-results)
+	})
+}
+
+func TestOnlyMergesThatMayBeRefusedAreRefusedInABatch(t *testing.T) {
+	withUncachedStore(t, func(t *testing.T, s *Store) {
+		mustPut(t, s, testKey(0), strings.Repeat("x", largeObject))
+		writes := []Write{
+			{Key: testKey(0), Object: encodedVersion(98, 1)},
+			{Key: testKey(0), Object: encodedVersion(99, 1), MustWait: true},
+			{Key: testKey(1), Object: encodedVersion(99, 1)},
+		}
+		s.db.blindRewrites.record()
+		require.True(t, s.db.largeRewrites.bytes.TryAcquire(maxLargeObjectBytes))
+		time.AfterFunc(blindRewritePeriod/2, func() { s.db.largeRewrites.release(maxLargeObjectBytes) })
+
+		s.WriteAll(writes)
+		assert.ErrorIs(t, writes[0].Err, tooManyRewritesError{})
+		assert.NoError(t, writes[1].Err, "a write that must wait")
+		assert.NoError(t, writes[2].Err, "a write to a small object")
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
@@ -52,8 +53,8 @@ func (o *Objects) Merge(key ring.Key, object []byte) error {
 }
 
 // MergeWrite is Merge for a client's write. more reports whether the stored object now contains
-// more than object, such as a concurrent sibling. It may refuse an object that is far smaller than the
-// stored one as overloaded; see unpacedRewrites.
+// more than object, such as a concurrent sibling. It may refuse a small write to a large object as
+// overloaded; see blindRewrites.
 func (o *Objects) MergeWrite(key ring.Key, object []byte) (more bool, err error) {
 	return o.merge(key, object, fromClient)
 }
@@ -73,6 +74,7 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 		return false, err
 	}
 	group := w.group
+	w.mayBeRefused = source == fromClient
 	w.arrivedAt = arrivedAt
 	w.isRepair = source != fromClient
 	w.skipOnChange = w.isRepair && !o.recovery.CountsInReadQuorum(group)
@@ -108,9 +110,8 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if received.Empty() {
 		return false, false, nil
 	}
-	if source == fromClient && !received.IsRegister() { // a register replaces the stored one
-		w.pacedBytes = len(encoded)
-	}
+	// A register replaces the stored one, and admission control delays a larger write.
+	w.mayBeRefused = w.mayBeRefused && !received.IsRegister() && len(encoded) <= admission.SmallWrite
 
 	if err := o.loadOldValue(w); err != nil {
 		return false, false, err
@@ -171,8 +172,8 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if w.isUnchangedBy(w.newValue[record.DigestLen:]) {
 		return more, objectsMissing, o.countUnchangedWrite()
 	}
-	if w.exceedsPacedBytes(len(w.newValue)) {
-		o.db.unpaced.record()
+	if w.mayBeRefused && len(w.newValue) >= largeObject {
+		o.db.blindRewrites.record()
 	}
 	return more, objectsMissing, o.replaceObject(w, w.newValue, old, result)
 }
