@@ -518,7 +518,7 @@ func (s *refusingStore) MergeWrite(key ring.Key, object []byte) (bool, error) {
 func (s *refusingStore) WriteAll(writes []storage.Write) {
 	for i := range writes {
 		merge := s.MergeWrite
-		if writes[i].MustWait {
+		if time.Now().Before(writes[i].WaitUntil) {
 			merge = s.memStore.MergeWrite
 		}
 		writes[i].More, writes[i].Err = merge(writes[i].Key, writes[i].Object)

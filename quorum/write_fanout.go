@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -70,9 +69,7 @@ type fanOut struct {
 	// quorum.
 	endsIfPreempted bool
 
-	// dropsLargeVersion is set for the second round of a blind write that has found a large version. If its
-	// object is small, it is sent as a repair: replicas may refuse other small writes to large objects.
-	dropsLargeVersion bool
+	dropsLargeVersion bool // see write
 }
 
 // The states of a fanOut. The request and the store's goroutine race for the transitions out of
@@ -99,7 +96,7 @@ type roundResult struct {
 	replicaHadMore bool // see fanOut
 }
 
-// initFanOut initializes a new fanOut for the current target.
+// initFanOut initializes a zero fanOut for the current target.
 func (w *write) initFanOut(f *fanOut) {
 	t := w.target
 	f.c = w.c
@@ -108,6 +105,7 @@ func (w *write) initFanOut(f *fanOut) {
 	f.results = make([]replicaResult, len(t.replicas))
 	f.replies = make(chan writeReply, len(t.replicas)+1)
 	f.endsIfPreempted = w.version.Proposals != nil
+	f.dropsLargeVersion = w.dropsLargeVersion
 }
 
 // beginUpdate enters the write gate (see replica.WriteGate) and initializes f. It returns fn
@@ -324,7 +322,12 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 		f.tally.RecordAck(t.self, false)
 	}
 
-	deliveries := f.planDeliveries(out)
+	// Replicas may refuse a small write to a large object, unless it is a repair. Those are sent directly.
+	asRepair := f.dropsLargeVersion && len(f.object) < message.SmallObject
+	var deliveries []*delivery
+	if !asRepair {
+		deliveries = f.planDeliveries(out)
+	}
 	ctx := context.Context(deadlineContext{f.deadline}) // converted once, which saves allocations
 	for i := range t.replicas {
 		if i == t.self {
@@ -332,8 +335,7 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 		}
 		// A pending owner that is still receiving data need not sync. It syncs everything before any
 		// quorum depends on it.
-		write := replicaWrite{index: i, object: f.object, sync: durable && t.readableReplicas().Has(i)}
-		write.repair = f.dropsLargeVersion && len(f.object) <= admission.SmallWrite
+		write := replicaWrite{index: i, object: f.object, sync: durable && t.readableReplicas().Has(i), repair: asRepair}
 		if deliveries != nil {
 			write.delivery = deliveries[i]
 		}

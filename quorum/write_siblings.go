@@ -138,11 +138,11 @@ func (w *write) tryReplaceMissedVersions(ctx context.Context, written vclock.Obj
 		return nil // nothing is left to replace
 	}
 
+	w.dropsLargeVersion = vclock.EncodedSize(all) >= message.SmallObject
 	var ack roundResult
 	switch {
 	case w.target.selfIsCountedOwner(), w.role == roleFallback && w.target.allowsFallbackCoordinator(w.c.self):
-		f := &fanOut{dropsLargeVersion: vclock.EncodedSize(all) >= message.SmallObject}
-		ack, e = w.updateAndReplicate(ctx, f, func(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
+		ack, e = w.updateAndReplicate(ctx, new(fanOut), func(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 			return w.version.ReplaceOlderVersions(vclock.MergeObjects(stored, all), timestampFloor)
 		})
 	case needsNewVersion || w.target.self >= 0:

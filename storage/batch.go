@@ -23,8 +23,8 @@ type Write struct {
 	// Object is the object to merge. After an update it is the stored object, which the caller owns.
 	Object []byte
 
-	// MustWait makes a merge wait for memory, where MergeWrite would refuse it.
-	MustWait bool
+	// WaitUntil is until when a merge waits for memory, where MergeWrite would refuse it. It may be zero.
+	WaitUntil time.Time
 
 	Digest uint64 // after an update: the digest of Object
 	More   bool   // after a merge: whether the store holds more than Object
@@ -129,7 +129,7 @@ func (o *Objects) writeBatch(writes []*Write, arrivedAt time.Time) (postponed []
 			write.Object, write.Digest, write.Err = o.updateLocked(w, write.Update)
 			continue
 		}
-		w.mayBeRefused = !write.MustWait
+		w.mayBeRefused = start.After(write.WaitUntil)
 		w.arrivedAt = arrivedAt
 		var objectsMissing bool
 		write.More, objectsMissing, write.Err = o.mergeLocked(w, write.Object, fromClient)

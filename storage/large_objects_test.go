@@ -60,7 +60,7 @@ func TestMergeIntoALargeObjectWaitsForMemory(t *testing.T) {
 		var writes []Write
 		for i := range 2 {
 			mustPut(t, s, testKey(i), strings.Repeat("x", largeObject))
-			writes = append(writes, Write{Key: testKey(i), Object: encodedVersion(99, 1), MustWait: true})
+			writes = append(writes, Write{Key: testKey(i), Object: encodedVersion(99, 1), WaitUntil: time.Now().Add(time.Minute)})
 		}
 		assertOnlyLargeWaits(t, s.db.largeRewrites,
 			func() { s.WriteAll(writes) },
@@ -129,12 +129,12 @@ func TestBlindRewritesAreRefusedInsteadOfQueued(t *testing.T) {
 	})
 }
 
-func TestOnlyMergesThatMayBeRefusedAreRefusedInABatch(t *testing.T) {
+func TestBlindRewriteWaitsUntilItsOwnTime(t *testing.T) {
 	withUncachedStore(t, func(t *testing.T, s *Store) {
 		mustPut(t, s, testKey(0), strings.Repeat("x", largeObject))
 		writes := []Write{
 			{Key: testKey(0), Object: encodedVersion(98, 1)},
-			{Key: testKey(0), Object: encodedVersion(99, 1), MustWait: true},
+			{Key: testKey(0), Object: encodedVersion(99, 1), WaitUntil: time.Now().Add(time.Minute)},
 			{Key: testKey(1), Object: encodedVersion(99, 1)},
 		}
 		s.db.blindRewrites.record()
@@ -143,7 +143,7 @@ func TestOnlyMergesThatMayBeRefusedAreRefusedInABatch(t *testing.T) {
 
 		s.WriteAll(writes)
 		assert.ErrorIs(t, writes[0].Err, tooManyRewritesError{})
-		assert.NoError(t, writes[1].Err, "a write that must wait")
+		assert.NoError(t, writes[1].Err, "a write that may wait")
 		assert.NoError(t, writes[2].Err, "a write to a small object")
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
@@ -74,7 +73,7 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 		return false, err
 	}
 	group := w.group
-	w.mayBeRefused = source == fromClient
+	w.mayBeRefused = true
 	w.arrivedAt = arrivedAt
 	w.isRepair = source != fromClient
 	w.skipOnChange = w.isRepair && !o.recovery.CountsInReadQuorum(group)
@@ -110,8 +109,9 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if received.Empty() {
 		return false, false, nil
 	}
-	// A register replaces the stored one, and admission control delays a larger write.
-	w.mayBeRefused = w.mayBeRefused && !received.IsRegister() && len(encoded) <= admission.SmallWrite
+	// A register replaces the stored one, and admission control delays a large write.
+	mayBeBlind := source == fromClient && !received.IsRegister() && len(encoded) < largeObject
+	w.mayBeRefused = w.mayBeRefused && mayBeBlind
 
 	if err := o.loadOldValue(w); err != nil {
 		return false, false, err
@@ -172,7 +172,7 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if w.isUnchangedBy(w.newValue[record.DigestLen:]) {
 		return more, objectsMissing, o.countUnchangedWrite()
 	}
-	if w.mayBeRefused && len(w.newValue) >= largeObject {
+	if mayBeBlind && len(w.newValue) >= len(encoded)+largeObject {
 		o.db.blindRewrites.record()
 	}
 	return more, objectsMissing, o.replaceObject(w, w.newValue, old, result)
