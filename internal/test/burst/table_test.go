@@ -103,8 +103,8 @@ var rows = []row{
 	{"import", "importBucket", "docs", "POST /v1/import/docs?key_field=id", `<{"id":"$client/$i","text":$text}>`, 0},
 	{"linearizable-put", "put", "registers", "PUT /v1/kv/registers/$client", "$value", 0},
 	{"linearizable-patch", "patch", "registers", "PATCH /v1/kv/registers/$key", `{"n":$client}`, 0},
-	{"linearizable-put-small", "put", "registers", "PUT /v1/kv/registers/$key", "1", deletes},
 	{"txn-read-write", "transact", "registers", "POST /v1/txn", `[{"bucket":"registers","put":"small/$client","value":1},{"bucket":"registers","get":"$key"}]`, returnsValues},
+	{"linearizable-put-small", "put", "registers", "PUT /v1/kv/registers/$key", "1", deletes},
 	{"txn-write", "transact", "registers", "POST /v1/txn", `[<{"bucket":"registers","put":"$client/$i","value":$value}>]`, 0},
 
 	{"UpdateItem", "UpdateItem", "items", "", `{"TableName":"items","Key":` + storedKey + `,"UpdateExpression":"ADD n :n","ExpressionAttributeValues":{":n":{"N":"1"}},"ReturnValues":"ALL_NEW"}`, returnsValues},
