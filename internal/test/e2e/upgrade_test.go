@@ -56,7 +56,7 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	}
 	finishPaging := startPagingCompoundIndex(t, env.nodes)
 	load := startClients(t, verify.Config{
-		Clients: 6, TxnClients: 2, TTL: 3 * time.Second, Batches: true,
+		Clients: 6, TxnClients: 2, TTL: 3 * time.Second, Batches: true, OnlyReadyNodes: true,
 		Pace: 40 * time.Millisecond, Timeout: 5 * time.Second, Seed: 1,
 	}, env.nodes...)
 	load.await(load.began, 500)

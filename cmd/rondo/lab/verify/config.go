@@ -80,6 +80,10 @@ type Config struct {
 	// Search turns every fourth quorum read into an index query for the key. The bucket must have
 	// the index SearchIndex, although it may be added and dropped during the run.
 	Search bool
+	// OnlyReadyNodes makes all clients avoid a node that is not ready, as a load balancer does. A write that
+	// reaches a node just as its drain delay ends can get no response.
+	OnlyReadyNodes bool
+
 	// NoReadRepair makes Finish avoid read repair: it only compares the replicas with explain until
 	// they agree. Hinted handoff and anti-entropy must then converge them within ConvergenceTimeout.
 	NoReadRepair       bool

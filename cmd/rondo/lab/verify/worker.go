@@ -298,11 +298,18 @@ func (w *worker) firstNode() int {
 	n := len(w.v.targets)
 	first := w.random.IntN(n)
 	for i := range n {
-		if s := w.v.targets[(first+i)%n].currentState(); w.ignoresHealth || s.Responding || !s.Known {
+		if w.mayChoose(w.v.targets[(first+i)%n].currentState()) {
 			return (first + i) % n
 		}
 	}
 	return first
+}
+
+func (w *worker) mayChoose(node NodeState) bool {
+	if w.v.config.OnlyReadyNodes {
+		return node.Ready || !node.Known
+	}
+	return w.ignoresHealth || node.Responding || !node.Known
 }
 
 // recordResponse fills in an operation from its response.
