@@ -374,6 +374,18 @@ func newColdCluster(t *testing.T, settings request.Bucket) (*cluster, ring.Key, 
 
 func textOfSize(bytes int) request.Value { return text(strings.Repeat("x", bytes)) }
 
+// coordinateHere makes a node coordinate a write, even if it must take over from another leader for that.
+func coordinateHere(t *testing.T, node *memNode, key ring.Key, value request.Value) *request.Error {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	p, e := node.coordinator.planWrite(ctx, key, value, WriteOptions{})
+	require.Nil(t, e)
+	p.role = roleLastResort
+	p.deposedBallot = math.MaxUint64
+	_, e = node.coordinator.coordinate(ctx, &p)
+	return e
+}
+
 // assertNoDiskReads runs an operation, and checks that none of the nodes reads an object for it.
 func assertNoDiskReads(t *testing.T, nodes []*memNode, operation func()) {
 	t.Helper()
@@ -423,17 +435,7 @@ func TestMemoryForOneVersionDoesNotCoverALargerOne(t *testing.T) {
 					const taken = maxReplacedBytes - currentSize
 					require.NoError(t, stale.coordinator.replacedMemory.Acquire(t.Context(), "", taken))
 
-					// A linearizable write goes to its leader first, and the stale node only leads as a last resort.
-					write := func() *request.Error {
-						p, e := stale.coordinator.planWrite(t.Context(), key, text("small"), WriteOptions{})
-						require.Nil(t, e)
-						p.role = roleLastResort
-						p.deposedBallot = math.MaxUint64
-						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-						defer cancel()
-						_, e = stale.coordinator.coordinate(ctx, &p)
-						return e
-					}
+					write := func() *request.Error { return coordinateHere(t, stale, key, text("small")) }
 					assertNoDiskReads(t, nodes[2:], func() {
 						limit := budget.New("request_memory", readMemoryLimit)
 						limit.TryAcquire(readMemoryLimit-currentSize/2, 0)
@@ -470,8 +472,7 @@ func TestStaleLeaderPatchesTheLargeVersion(t *testing.T) {
 		c.back(stale)
 		c.away(true, nodes[1])
 
-		// The other owner asks the stale node to take over.
-		mustWrite(t, nodes[2], key, patch(`{"n":{"$add":1},"padding":null}`), WriteOptions{})
+		require.Nil(t, coordinateHere(t, stale, key, patch(`{"n":{"$add":1},"padding":null}`)))
 		assert.Equal(t, []string{`{"n":11}`}, values(stale.store.object(key)))
 	})
 }
