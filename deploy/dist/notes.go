@@ -31,7 +31,7 @@ func checkReleased(source fs.FS) error {
 		}
 	}
 	if len(marked) > 0 {
-		return fmt.Errorf(`notes marked "Unreleased:" remain in %s: follow the release checklist in CONTRIBUTING.md, and tag the resulting commit`, strings.Join(marked, ", "))
+		return fmt.Errorf(`notes marked "Unreleased:" remain in %s: follow the release checklist in docs/releasing.md, and tag the resulting commit`, strings.Join(marked, ", "))
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ var (
 // foreignNames look like Go identifiers, but are not declared in this repository.
 var foreignNames = map[string]bool{"EventSource": true}
 
-// Every source path and exported identifier in the design documents and CONTRIBUTING.md exists.
+// Every source path and exported identifier in the contributors' documents exists.
 func TestNamesInDocs(t *testing.T) {
 	declared, files := declarations(t)
 	tree := os.DirFS(root)
@@ -33,7 +33,7 @@ func TestNamesInDocs(t *testing.T) {
 	require.NoError(t, err)
 
 	checked := 0
-	for _, page := range append(pages, "CONTRIBUTING.md") {
+	for _, page := range append(pages, "CONTRIBUTING.md", "docs/releasing.md") {
 		prose := fencedBlock.ReplaceAllString(readText(t, tree, page), "")
 		for _, span := range codeSpan.FindAllStringSubmatch(prose, -1) {
 			name := span[1]
