@@ -26,11 +26,14 @@ import (
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
-// firstUpgradableCommit takes the place of the previous release until one is tagged.
+// firstUpgradableCommit takes the place of the previous release while no version is tagged.
 const firstUpgradableCommit = "671a740f6f3a264d29e2eb42361c930af05bf0f3"
 
-// releaseTag matches a line with the tag of a release, but not of a prerelease.
-var releaseTag = regexp.MustCompile(`(?m)^v\d+\.\d+\.\d+$`)
+// releaseTag matches a line with the tag of a release, and versionTag also one of a prerelease.
+var (
+	releaseTag = regexp.MustCompile(`(?m)^v\d+\.\d+\.\d+$`)
+	versionTag = regexp.MustCompile(`(?m)^v\d+\.\d+\.\d+(-.+)?$`)
+)
 
 // bucketTypes has the name and the settings of one bucket of each type.
 var bucketTypes = map[string]client.BucketConfig{
@@ -111,19 +114,33 @@ func acceptsKeepChanges(t *testing.T, p *process) bool {
 	return status == http.StatusOK
 }
 
-// buildPreviousRelease builds the latest release before HEAD, and returns the path of its program.
+// previousRevision returns the latest release before HEAD. Without one, it returns the latest tagged
+// version, which may be a prerelease or HEAD itself, so that no commit before the first tag is needed.
+func previousRevision(t *testing.T) string {
+	t.Helper()
+	isShallow, err := exec.Command("git", "rev-parse", "--is-shallow-repository").CombinedOutput()
+	if err != nil || strings.TrimSpace(string(isShallow)) != "false" {
+		effort.Missing(t, `needs a Git clone with its history, which "git fetch --unshallow --tags" adds to a shallow one`)
+	}
+	tags := func(options ...string) string {
+		list := []string{"-c", "versionsort.suffix=-", "tag", "--merged", "HEAD", "--sort=-version:refname"}
+		return runIn(t, sourceTree, "git", append(list, options...)...)
+	}
+	revision := cmp.Or(releaseTag.FindString(tags("--no-contains", "HEAD")), versionTag.FindString(tags()), firstUpgradableCommit)
+	if exec.Command("git", "cat-file", "-e", revision).Run() != nil {
+		effort.Missing(t, fmt.Sprintf(`needs a tagged version, which "git fetch --tags" may add, or commit %s`, revision))
+	}
+	return revision
+}
+
+// buildPreviousRelease returns the path of the program to upgrade from.
 func buildPreviousRelease(t *testing.T) string {
 	t.Helper()
-	const root = "../../.."
-	if out, err := exec.Command("git", "cat-file", "-t", firstUpgradableCommit).CombinedOutput(); err != nil {
-		effort.Missing(t, fmt.Sprintf(`needs the Git history, which "git fetch --unshallow --tags" adds to a shallow clone: %v: %s`, err, out))
-	}
-	tags := runIn(t, root, "git", "tag", "--merged", "HEAD", "--no-contains", "HEAD", "--sort=-version:refname")
-	revision := cmp.Or(releaseTag.FindString(tags), firstUpgradableCommit)
+	revision := previousRevision(t)
 	t.Logf("upgrading from %s", revision)
 
 	dir := t.TempDir()
-	runIn(t, root, "git", "archive", "--output", filepath.Join(dir, "source.tar"), revision)
+	runIn(t, sourceTree, "git", "archive", "--output", filepath.Join(dir, "source.tar"), revision)
 	runIn(t, dir, "tar", "-xf", "source.tar")
 	runIn(t, dir, "go", "build", "-trimpath", "./cmd/rondo") // -trimpath lets later runs use the build cache
 	return filepath.Join(dir, "rondo")

@@ -35,7 +35,7 @@ func Releases(t testing.TB) []string {
 }
 
 // DevelopmentBuilds returns the directories with the data directories and backups of some commits before
-// the first release, which every release must open. Their interfaces and peer protocols were never released.
+// the first release. They test the code that reads earlier formats, and may be deleted together with it.
 func DevelopmentBuilds(t testing.TB) []string {
 	return []string{
 		filepath.Join(testdata(t), "37241e53"),
