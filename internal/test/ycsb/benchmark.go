@@ -79,7 +79,7 @@ func describeSetting(opts options) (setting, error) {
 	}
 
 	isEtcdSelected := opts.selects(smallParts...) && slices.ContainsFunc(opts.systems, isEtcd)
-	if !isEtcdSelected && !opts.selects(partLarge, partTail, partSmallCache, partDistance) {
+	if !isEtcdSelected && !opts.selects(partLarge, partTail, partSustained, partSmallCache, partDistance, partManyKeys) {
 		return s, nil
 	}
 	s.Etcd, err = readVersion(opts.etcdBinary, "--version", "etcd Version: ")
@@ -122,34 +122,13 @@ func (r round) selected(w workload) bool {
 func (r round) run(ctx context.Context) error {
 	// D is last, as YCSB recommends, because it adds records.
 	workloads := filter([]workload{workloadA, workloadB, workloadC, workloadUniform, workloadF, workloadD}, r.selected)
-	needsCluster := r.selected(workloadLoad) || len(workloads) > 0 || r.results.Latency != nil || r.results.Kill != nil
-	if needsCluster {
-		r.logf("starting a cluster and loading %d records", r.opts.records)
-		err := withCluster(ctx, r.opts, r.System, hashedKeys, func(c cluster) error {
-			return r.runKeyOperations(ctx, c, workloads)
-		})
-		if err != nil {
-			return err
-		}
-	}
-
-	if !r.selected(workloadE) {
-		return nil
-	}
-	if isEtcd(r.System) {
-		r.logf("E     skipped: go-ycsb's binding for etcd cannot scan")
-		return nil
-	}
-	r.logf("starting a cluster and loading %d records into one key group", r.opts.records)
-	return withCluster(ctx, r.opts, r.System, sortedKeys, func(c cluster) error {
-		if err := r.loadUnmeasured(ctx, c); err != nil {
-			return err
-		}
-		return r.measureWorkload(ctx, c, workloadE)
+	r.logf("starting a cluster and loading %d records", r.opts.records)
+	return withCluster(ctx, r.opts, r.System, hashedKeys, func(c cluster) error {
+		return r.runKeyOperations(ctx, c, workloads)
 	})
 }
 
-// runKeyOperations runs everything but the scans on one cluster, and kills a node last.
+// runKeyOperations runs the selected parts on one cluster, and kills a node last.
 func (r round) runKeyOperations(ctx context.Context, c cluster, workloads []workload) error {
 	load := r.loadUnmeasured
 	if r.selected(workloadLoad) {
@@ -327,7 +306,8 @@ func (r round) measureKill(ctx context.Context, c cluster) error {
 		return fmt.Errorf("kill a node: %w", err)
 	}
 
-	run := killRun{runID: r.runID, OpsPerSecond: ratesByInterval(o.succeeded), Failed: o.failed}
+	rates := ratesByInterval(o.succeeded, killInterval, int((beforeKill+afterKill)/killInterval))
+	run := killRun{runID: r.runID, OpsPerSecond: rates, Failed: o.failed}
 	r.results.Kill.add(run)
 	r.logf("%.0f ops/s before the kill, %.0f at the end, %.2f s below half", run.rateBefore(), run.rateAtEnd(), run.secondsBelowHalf())
 	r.logFailures(o)
@@ -349,16 +329,4 @@ func killBusiestNode(ctx context.Context, c cluster, at time.Time) error {
 	}
 	time.Sleep(time.Until(at))
 	return syscall.Kill(victim.pid, syscall.SIGKILL)
-}
-
-// ratesByInterval returns the operations per second in each killInterval of the kill part.
-func ratesByInterval(samples []sample) []float64 {
-	rates := make([]float64, (beforeKill+afterKill)/killInterval)
-	for _, s := range samples {
-		interval := int(s.end / killInterval)
-		if interval < len(rates) {
-			rates[interval] += 1 / killInterval.Seconds()
-		}
-	}
-	return rates
 }

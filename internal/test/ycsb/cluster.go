@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"os"
 	"time"
-
-	"github.com/pingcap/go-ycsb/pkg/ycsb"
 )
 
 // The systems, by their names in flags and results.
@@ -48,7 +46,7 @@ const (
 // cluster is a system that runs on three local processes, with a client.
 type cluster interface {
 	// binding returns the client, which all threads share.
-	binding() ycsb.DB
+	binding() binding
 	nodes() []node
 	// insertBatch is a batchFunc that writes the records as the binding would.
 	insertBatch(ctx context.Context, records []record) error
@@ -75,8 +73,9 @@ type node struct {
 type keyLayout int
 
 const (
-	hashedKeys keyLayout = iota
-	sortedKeys           // as scans need them
+	hashedKeys        keyLayout = iota
+	sortedKeys                  // as scans need them
+	transactionalKeys           // in Rondo, a linearizable bucket
 )
 
 // withCluster starts a new cluster, calls use, and then removes the processes and their data.

@@ -9,7 +9,7 @@ import (
 	"log"
 	"math"
 	"os"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/pingcap/go-ycsb/pkg/ycsb"
@@ -92,24 +92,16 @@ func keepTimersPunctual() (io.Closer, error) {
 
 // measureOperations loads a cluster, and adds a run for each operation that the system has.
 func measureOperations(ctx context.Context, opts options, c cluster, system string, measured *part[distanceRun]) error {
-	var (
-		mu      sync.Mutex // guards records during the load
-		records []record
-	)
-	err := forEachBatch(ctx, workloadLoad, distanceRecords, func(ctx context.Context, batch []record) error {
-		mu.Lock()
-		records = append(records, batch...)
-		mu.Unlock()
-		return c.insertBatch(ctx, batch)
-	})
+	records, err := generateRecords(ctx, distanceRecords)
 	if err != nil {
 		return err
 	}
-	generator, err := workloadLoad.newGenerator(distanceRecords) // the driver needs one to start a thread
-	if err != nil {
-		return err
+	for batch := range slices.Chunk(records, batchSize) {
+		if err := c.insertBatch(ctx, batch); err != nil {
+			return err
+		}
 	}
-	d := driver{generator: generator, db: c.binding(), threads: 1}
+	d := driver{generator: noGenerator{}, db: c.binding(), threads: 1}
 
 	for _, operation := range distanceOperations {
 		if operation == operationTxn && system == systemRondo {
@@ -166,10 +158,18 @@ func distanceSection(p *part[distanceRun]) string {
 }
 
 func distanceCell(runs []distanceRun, system string, millis int, operation string) string {
+	r, ok := findDistanceRun(runs, system, millis, operation)
+	if !ok {
+		return notMeasured
+	}
+	return fmt.Sprintf("%.1f / %.1f", r.MeanMillis, r.P90Millis)
+}
+
+func findDistanceRun(runs []distanceRun, system string, millis int, operation string) (distanceRun, bool) {
 	for _, r := range runs {
 		if r.System == system && r.RoundTripMillis == millis && r.Operation == operation {
-			return fmt.Sprintf("%.1f / %.1f", r.MeanMillis, r.P90Millis)
+			return r, true
 		}
 	}
-	return notMeasured
+	return distanceRun{}, false
 }

@@ -60,10 +60,15 @@ type schedule func() (due time.Time, ok bool)
 
 // insert inserts count records as fast as possible.
 func (d driver) insert(ctx context.Context, count int) outcome {
+	return d.run(ctx, d.generator.DoInsert, times(count))
+}
+
+// times makes an operation due whenever a thread is free, until count have been due.
+func times(count int) schedule {
 	var started atomic.Int64
-	return d.run(ctx, d.generator.DoInsert, func() (time.Time, bool) {
+	return func() (time.Time, bool) {
 		return time.Now(), started.Add(1) <= int64(count)
-	})
+	}
 }
 
 // closedLoop lets each thread start an operation as soon as its previous one has returned.

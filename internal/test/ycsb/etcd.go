@@ -29,10 +29,6 @@ const (
 
 // etcdCluster is a cluster of etcd with default settings except for its quota, with go-ycsb's own
 // binding and one for the JSON gateway.
-//
-// go-ycsb's binding cannot scan. It compares the number of records that it asked for with the
-// response's Count, which is the number of all keys in the range regardless of the limit, and so
-// fails.
 type etcdCluster struct {
 	members []*etcdMember
 	admin   *clientv3.Client // asks for the members' status, and sends encoded records
@@ -173,11 +169,11 @@ func (c *etcdCluster) waitForLeader(ctx context.Context, member *etcdMember) err
 	}
 }
 
-func (c *etcdCluster) binding() ycsb.DB {
+func (c *etcdCluster) binding() binding {
 	if c.system == systemGateway {
 		return c.gateway
 	}
-	return c.db
+	return grpcBinding{DB: c.db, client: c.admin}
 }
 
 func (c *etcdCluster) nodes() []node {
@@ -190,12 +186,7 @@ func (c *etcdCluster) nodes() []node {
 
 // insertBatch writes the records in one transaction, under the keys that the binding uses.
 func (c *etcdCluster) insertBatch(ctx context.Context, records []record) error {
-	var puts []clientv3.Op
-	for _, r := range records {
-		puts = append(puts, clientv3.OpPut(string(etcdKey(bucketName, r.key)), string(r.value)))
-	}
-	_, err := c.admin.Txn(ctx).Then(puts...).Commit()
-	return err
+	return grpcBinding{client: c.admin}.commit(ctx, records)
 }
 
 // sendInTurn ignores the turn, because the Go client sends each request to the next member.
@@ -250,4 +241,54 @@ func (c *etcdCluster) stop() error {
 		<-member.exited
 	}
 	return errors.Join(errs...)
+}
+
+// grpcBinding adds the requests on many keys to go-ycsb's binding for etcd.
+type grpcBinding struct {
+	ycsb.DB
+	client *clientv3.Client
+}
+
+func (b grpcBinding) getRange(ctx context.Context, start, end string, limit int) ([][]byte, error) {
+	response, err := b.client.Get(ctx, string(etcdKey(bucketName, start)), clientv3.WithRange(string(etcdKey(bucketName, end))), clientv3.WithLimit(int64(limit)))
+	if err != nil {
+		return nil, err
+	}
+	var values [][]byte
+	for _, pair := range response.Kvs {
+		values = append(values, pair.Value)
+	}
+	return values, nil
+}
+
+// getAll reads the keys in a transaction, which is etcd's only request for several separate keys.
+func (b grpcBinding) getAll(ctx context.Context, keys []string) ([][]byte, error) {
+	var gets []clientv3.Op
+	for _, key := range keys {
+		gets = append(gets, clientv3.OpGet(string(etcdKey(bucketName, key))))
+	}
+	response, err := b.client.Txn(ctx).Then(gets...).Commit()
+	if err != nil {
+		return nil, err
+	}
+	var values [][]byte
+	for _, result := range response.Responses {
+		for _, pair := range result.GetResponseRange().GetKvs() {
+			values = append(values, pair.Value)
+		}
+	}
+	return values, nil
+}
+
+func (b grpcBinding) putAll(ctx context.Context, records []record) error {
+	return b.commit(ctx, records)
+}
+
+func (b grpcBinding) commit(ctx context.Context, records []record) error {
+	var puts []clientv3.Op
+	for _, r := range records {
+		puts = append(puts, clientv3.OpPut(string(etcdKey(bucketName, r.key)), string(r.value)))
+	}
+	_, err := b.client.Txn(ctx).Then(puts...).Commit()
+	return err
 }

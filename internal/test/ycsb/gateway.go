@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -14,7 +13,7 @@ import (
 // gatewayResponseBytes is enough for a response with one record, so that its buffer need not grow.
 const gatewayResponseBytes = 3 << 10
 
-// gatewayBinding is a ycsb.DB for etcd's JSON gateway. It has the keys, the values and the
+// gatewayBinding is the binding for etcd's JSON gateway. It has the keys, the values and the
 // linearizable reads of go-ycsb's binding for gRPC. Like Rondo's client over plain HTTP, it has one
 // HTTP/1.1 keep-alive connection for each thread, and stays with one node until that fails.
 type gatewayBinding struct {
@@ -28,6 +27,30 @@ type gatewayBinding struct {
 type gatewayPair struct {
 	Key   []byte `json:"key"`
 	Value []byte `json:"value,omitempty"`
+}
+
+// gatewayRange is the response to a read.
+type gatewayRange struct {
+	Pairs []gatewayPair `json:"kvs"`
+}
+
+func (r gatewayRange) values() [][]byte {
+	var values [][]byte
+	for _, pair := range r.Pairs {
+		values = append(values, pair.Value)
+	}
+	return values
+}
+
+// gatewayOperation is one operation of a transaction.
+type gatewayOperation struct {
+	Get *gatewayPair `json:"request_range,omitempty"`
+	Put *gatewayPair `json:"request_put,omitempty"`
+}
+
+// gatewayTxn is a transaction without conditions.
+type gatewayTxn struct {
+	Operations []gatewayOperation `json:"success"`
 }
 
 // newGatewayBinding returns a binding that starts with the member at firstURL, which is one of urls.
@@ -52,9 +75,7 @@ func (b *gatewayBinding) Read(ctx context.Context, table, key string, _ []string
 	if err != nil {
 		return nil, err
 	}
-	var response struct {
-		Pairs []gatewayPair `json:"kvs"`
-	}
+	var response gatewayRange
 	if err := json.Unmarshal(body, &response); err != nil {
 		return nil, err
 	}
@@ -67,7 +88,7 @@ func (b *gatewayBinding) Read(ctx context.Context, table, key string, _ []string
 }
 
 func (*gatewayBinding) Scan(context.Context, string, string, int, []string) ([]map[string][]byte, error) {
-	return nil, fmt.Errorf("scan through etcd's gateway: %w", errors.ErrUnsupported)
+	return nil, errNeedsScanner
 }
 
 func (b *gatewayBinding) Update(ctx context.Context, table, key string, fields map[string][]byte) error {
@@ -88,10 +109,68 @@ func (b *gatewayBinding) Delete(ctx context.Context, table, key string) error {
 	return err
 }
 
+func (b *gatewayBinding) getRange(ctx context.Context, start, end string, limit int) ([][]byte, error) {
+	body, err := b.post(ctx, "/v3/kv/range", map[string]any{
+		"key":       etcdKey(bucketName, start),
+		"range_end": etcdKey(bucketName, end),
+		"limit":     limit,
+	})
+	if err != nil {
+		return nil, err
+	}
+	var response gatewayRange
+	err = json.Unmarshal(body, &response)
+	return response.values(), err
+}
+
+func (b *gatewayBinding) getAll(ctx context.Context, keys []string) ([][]byte, error) {
+	var txn gatewayTxn
+	for _, key := range keys {
+		txn.Operations = append(txn.Operations, gatewayOperation{Get: &gatewayPair{Key: etcdKey(bucketName, key)}})
+	}
+	body, err := b.post(ctx, "/v3/kv/txn", txn)
+	if err != nil {
+		return nil, err
+	}
+	var response struct {
+		Results []struct {
+			Range gatewayRange `json:"response_range"`
+		} `json:"responses"`
+	}
+	if err := json.Unmarshal(body, &response); err != nil {
+		return nil, err
+	}
+	var values [][]byte
+	for _, result := range response.Results {
+		values = append(values, result.Range.values()...)
+	}
+	return values, nil
+}
+
+func (b *gatewayBinding) putAll(ctx context.Context, records []record) error {
+	return b.commit(ctx, records)
+}
+
+func (b *gatewayBinding) commit(ctx context.Context, records []record) error {
+	var txn gatewayTxn
+	for _, r := range records {
+		txn.Operations = append(txn.Operations, gatewayOperation{Put: &gatewayPair{Key: etcdKey(bucketName, r.key), Value: r.value}})
+	}
+	body, err := b.post(ctx, "/v3/kv/txn", txn)
+	if err != nil {
+		return err
+	}
+	// The gateway ignores fields that it does not know, and would commit an empty transaction.
+	if written := bytes.Count(body, []byte(`"response_put"`)); written != len(records) {
+		return fmt.Errorf("the transaction has written %d of %d records", written, len(records))
+	}
+	return nil
+}
+
 // post returns the body of a successful response. If the member does not respond, later requests go
 // to the next one.
-func (b *gatewayBinding) post(ctx context.Context, path string, pair gatewayPair) ([]byte, error) {
-	encoded, err := json.Marshal(pair)
+func (b *gatewayBinding) post(ctx context.Context, path string, message any) ([]byte, error) {
+	encoded, err := json.Marshal(message)
 	if err != nil {
 		return nil, err
 	}

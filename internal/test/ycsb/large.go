@@ -29,8 +29,8 @@ const (
 	settleAfterResume = 2 * time.Second
 )
 
-// largeSystems are the systems that run on the large data set. Each is next to its rival, so that a
-// single round measures the two close in time.
+// largeSystems are the systems that run on the large data set, and in the part many-keys. Each is next
+// to its rival, so that a single round measures the two close in time.
 var largeSystems = []string{systemRondo, systemEtcd, systemGateway, systemHTTP}
 
 // largeBenchmark runs the parts that use the large data set. Loading it takes minutes, so they share
@@ -44,8 +44,9 @@ type largeBenchmark struct {
 	etcd   *etcdCluster
 	active cluster // the one that is not paused
 
-	unpin    func() error // ends the effect of -pin; it may be called more than once
-	etcdRate float64      // operations per second in workload A; 0 until it has been measured
+	unpin     func() error             // ends the effect of -pin; it may be called more than once
+	loadTimes map[string]time.Duration // of systemRondo and systemEtcd
+	etcdRate  float64                  // operations per second in workload A; 0 until it has been measured
 }
 
 // measureLarge runs the selected parts, and calls report after each.
@@ -57,7 +58,7 @@ func measureLarge(ctx context.Context, opts options, s setting, report func(resu
 	s.Records = opts.largeRecords
 	s.Rounds = 1
 	s.Pinned = opts.pin
-	b := &largeBenchmark{opts: opts, setting: s, dir: dir, unpin: func() error { return nil }}
+	b := &largeBenchmark{opts: opts, setting: s, dir: dir, loadTimes: map[string]time.Duration{}, unpin: func() error { return nil }}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	if opts.pin {
@@ -71,6 +72,7 @@ func measureLarge(ctx context.Context, opts options, s setting, report func(resu
 	measurements := map[string]func(context.Context) (results, error){
 		partLarge:      b.measureDefaults,
 		partTail:       b.measureTail,
+		partSustained:  b.measureSustained,
 		partSmallCache: b.measureSmallCache,
 		partContainer:  b.measureContainer,
 	}
@@ -91,7 +93,7 @@ func measureLarge(ctx context.Context, opts options, s setting, report func(resu
 }
 
 func (b *largeBenchmark) startAndLoad(ctx context.Context) (err error) {
-	if b.opts.selects(partLarge, partTail, partSmallCache) {
+	if b.opts.selects(partLarge, partTail, partSustained, partSmallCache) {
 		b.etcd, err = startEtcd(ctx, b.opts, filepath.Join(b.dir, systemEtcd), systemEtcd)
 		if err != nil {
 			return fmt.Errorf("start etcd: %w", err)
@@ -113,9 +115,11 @@ func (b *largeBenchmark) load(ctx context.Context, system string) error {
 		return err
 	}
 	log.Printf("loading %d records into %s", b.opts.largeRecords, systemTitles[system])
+	start := time.Now()
 	if err := forEachBatch(ctx, workloadLoad, b.opts.largeRecords, c.insertBatch); err != nil {
 		return fmt.Errorf("load %s: %w", systemTitles[system], err)
 	}
+	b.loadTimes[system] = time.Since(start)
 	return settle(ctx, c, settleAfterLoad)
 }
 

@@ -1,6 +1,6 @@
 // Ycsb compares Rondo with etcd under the core workloads of the Yahoo! Cloud Serving Benchmark
 // (Cooper et al., 2010), each through its official Go client. "make bench-ycsb" builds and runs it,
-// and docs/benchmarks.md describes the method. It needs Linux.
+// and docs/benchmarks/method.md describes the method. It needs Linux.
 //
 // It is a module of its own, so that go-ycsb, gRPC and the plotting library stay out of Rondo's
 // go.mod. The module in the folder etcd only pins the etcd server with its own dependencies.
@@ -10,8 +10,9 @@
 //
 //   - main.go: flags
 //   - benchmark.go: the rounds with the small data set, and what each measures
+//   - many_keys.go: range reads, batches and transactions
 //   - distance.go: latency with a delay between the nodes
-//   - large.go, batches.go, container.go, page_cache.go: the parts with the large data set
+//   - large.go, sustained.go, batches.go, container.go, page_cache.go: the large data set
 //   - recovery.go, recovery_report.go: ring changes and catching up, under load
 //   - scale_out.go, scale_out_report.go: clusters of several sizes
 //   - uploads.go, heavy_writer.go, heavy_writer_report.go: heavy writers beside a light client
@@ -19,7 +20,7 @@
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
 //   - cluster.go, rondo.go, etcd.go, gateway.go: the systems and their bindings
 //   - usage.go: CPU time, memory and profiles
-//   - results.go, tables.go, charts.go: the saved results and how they are shown
+//   - results.go, summary.go, tables.go, charts.go: the saved results and how they are shown
 package main
 
 import (
@@ -46,7 +47,7 @@ Usage, from the root of the repository:
   bin/ycsb [flags]
 
 Examples:
-  # Measure the default parts, and update the documentation after each. Takes about 30 minutes.
+  # Measure the default parts, and update the documentation after each. Takes about 50 minutes.
   bin/ycsb -save
 
   # Repeat one part, and keep the saved results of the others.
@@ -68,10 +69,12 @@ Parts with -records, on new clusters in each round:
   throughput     each of -workloads
   latency        workload A at each of -rates
   kill           workload A while a node is killed
+  many-keys      workload E, batched reads, a bulk load and transactions, with 16 threads
 
 Parts with -large-records, which are loaded once:
   large          workloads A and C and uniform reads, with the Go clients and over plain HTTP
   tail           p99 and p99.9 of workload A at half of etcd's throughput
+  sustained      workload A at full speed for -sustained-duration
   small-cache    uniform reads with a cache of 128 MiB
   container      peak memory in containers of 1 GiB, during a backup; needs Docker
 
@@ -92,9 +95,11 @@ const (
 	partThroughput = "throughput"
 	partLatency    = "latency"
 	partKill       = "kill"
+	partManyKeys   = "many-keys"
 	partDistance   = "distance"
 	partLarge      = "large"
 	partTail       = "tail"
+	partSustained  = "sustained"
 	partSmallCache = "small-cache"
 	partContainer  = "container"
 	partScaleOut   = "scale-out"
@@ -107,8 +112,8 @@ const (
 // The parts by their data set, in the order in which they run.
 var (
 	smallParts = []string{partThroughput, partLatency, partKill}
-	largeParts = []string{partLarge, partTail, partSmallCache, partContainer}
-	allParts   = slices.Concat(smallParts, []string{partDistance, partScaleOut, partRecovery, partHeavyWriter, partBeyondMemory}, largeParts)
+	largeParts = []string{partLarge, partTail, partSustained, partSmallCache, partContainer}
+	allParts   = slices.Concat(smallParts, []string{partManyKeys, partDistance, partScaleOut, partRecovery, partHeavyWriter, partBeyondMemory}, largeParts)
 )
 
 // options holds the flags.
@@ -132,6 +137,8 @@ type options struct {
 	writeDuration time.Duration
 	tailDuration  time.Duration
 	pin           bool
+
+	sustainedDuration time.Duration
 
 	events       []string
 	loads        []string
@@ -225,6 +232,15 @@ func measure(ctx context.Context, opts options) error {
 			return err
 		}
 	}
+	if opts.selects(partManyKeys) {
+		measured, err := measureManyKeys(ctx, opts, setting)
+		if err != nil {
+			return fmt.Errorf("part %s: %w", partManyKeys, err)
+		}
+		if err := report(measured); err != nil {
+			return err
+		}
+	}
 	if opts.selects(partDistance) {
 		if err := measureDistance(ctx, opts, setting, report); err != nil {
 			return fmt.Errorf("part %s: %w", partDistance, err)
@@ -276,9 +292,9 @@ func parseFlags(args []string) (options, error) {
 		fmt.Fprint(flags.Output(), usageText)
 		flags.PrintDefaults()
 	}
-	parts := flags.String("parts", partThroughput+","+strings.Join(largeParts, ","), "what to measure")
-	systems := flags.String("systems", "rondo,linearizable,etcd", "systems to measure with -records; linearizable is Rondo with a linearizable bucket, http is Rondo without pipelining, and gateway is etcd's JSON gateway")
-	workloads := flags.String("workloads", "load,a,c", "workloads of the throughput part: load, a to f, and uniform, which is C with uniform keys")
+	parts := flags.String("parts", partThroughput+","+partManyKeys+","+strings.Join(largeParts, ","), "what to measure")
+	systems := flags.String("systems", "rondo,linearizable,etcd", "systems of the parts throughput, latency and kill; linearizable is Rondo with a linearizable bucket, http is Rondo without pipelining, and gateway is etcd's JSON gateway")
+	workloads := flags.String("workloads", "load,a,c", "workloads of the throughput part: load, a to d, f, and uniform, which is C with uniform keys")
 	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
 	events := flags.String("events", strings.Join(allEvents, ","), "events of the recovery part; the removal undoes the join, so they need each other")
 	loads := flags.String("loads", strings.Join(allLoads, ","), "client loads of the recovery part; half is half of the highest rate")
@@ -291,7 +307,7 @@ func parseFlags(args []string) (options, error) {
 	flags.DurationVar(&opts.awayDuration, "away-duration", time.Minute, "how long a node is down before it catches up, in the recovery part")
 	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records or in the scale-out part, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB in the small data set")
-	flags.IntVar(&opts.threads, "threads", 64, "client threads; in the scale-out part, for each node")
+	flags.IntVar(&opts.threads, "threads", 64, "client threads; in the scale-out part, for each node; many-keys and distance have their own")
 	flags.DurationVar(&opts.duration, "duration", minChartDuration, "how long to measure each workload and each rate")
 	flags.DurationVar(&opts.scaleDuration, "scale-duration", 10*time.Second, "how long to measure each workload in the scale-out part")
 	flags.DurationVar(&opts.distanceDuration, "distance-duration", 7*time.Second, "how long to measure each operation in the distance part")
@@ -299,6 +315,7 @@ func parseFlags(args []string) (options, error) {
 	flags.IntVar(&opts.largeRounds, "large-rounds", minChartRounds, "how often each system is measured with the large data set")
 	flags.DurationVar(&opts.writeDuration, "write-duration", 20*time.Second, "how long to measure the throughput of workload A with the large data set")
 	flags.DurationVar(&opts.tailDuration, "tail-duration", 5*time.Minute, "how long to measure each system in the tail part")
+	flags.DurationVar(&opts.sustainedDuration, "sustained-duration", 5*time.Minute, "how long to measure each system in the sustained part")
 	flags.BoolVar(&opts.pin, "pin", false, "lock the large data set in the page cache, for machines that evict unused pages; needs root")
 	flags.StringVar(&opts.rondoBinary, "rondo", "bin/rondo", "`path` of the Rondo binary")
 	flags.StringVar(&opts.etcdBinary, "etcd", "bin/etcd", "`path` of the etcd binary")
@@ -319,8 +336,8 @@ func parseFlags(args []string) (options, error) {
 		return opts, errors.New("-records and -large-records must be at least 100")
 	case min(opts.duration, opts.writeDuration, opts.tailDuration, opts.awayDuration) < time.Second:
 		return opts, errors.New("-duration, -write-duration, -tail-duration and -away-duration must be at least 1s")
-	case min(opts.scaleDuration, opts.distanceDuration) < time.Second:
-		return opts, errors.New("-scale-duration and -distance-duration must be at least 1s")
+	case min(opts.scaleDuration, opts.distanceDuration, opts.sustainedDuration) < time.Second:
+		return opts, errors.New("-scale-duration, -distance-duration and -sustained-duration must be at least 1s")
 	case opts.uploadDuration < pointSeconds*time.Second:
 		return opts, fmt.Errorf("-upload-duration must be at least %ds", pointSeconds)
 	case opts.save && opts.profileDir != "":
@@ -367,17 +384,17 @@ func parseFlags(args []string) (options, error) {
 func checkCombination(flags *flag.FlagSet, opts options) error {
 	partsOfFlag := map[string][]string{
 		"systems":        smallParts,
-		"rounds":         append([]string{partScaleOut}, smallParts...),
+		"rounds":         slices.Concat(smallParts, []string{partManyKeys, partScaleOut}),
 		"scale-duration": {partScaleOut},
-		"records":        smallParts,
+		"records":        slices.Concat(smallParts, []string{partManyKeys}),
 		"workloads":      {partThroughput},
 		"rates":          {partLatency},
-		"profiles":       {partThroughput, partLarge, partSmallCache, partContainer, partScaleOut},
+		"profiles":       {partThroughput, partManyKeys, partLarge, partSustained, partSmallCache, partContainer, partScaleOut},
 		"large-records":  slices.Concat(largeParts, []string{partRecovery}),
 		"large-rounds":   {partLarge, partSmallCache},
 		"write-duration": {partLarge, partTail, partContainer},
 		"tail-duration":  {partTail},
-		"pin":            {partLarge, partTail, partSmallCache, partRecovery},
+		"pin":            {partLarge, partTail, partSustained, partSmallCache, partRecovery},
 		"events":         {partRecovery},
 		"loads":          {partRecovery},
 		"away-duration":  {partRecovery},
@@ -389,7 +406,8 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 		"other-rondo":     {partHeavyWriter},
 		"gigabytes":       {partBeyondMemory},
 
-		"distance-duration": {partDistance},
+		"distance-duration":  {partDistance},
+		"sustained-duration": {partSustained},
 	}
 	var errs []error
 	flags.Visit(func(f *flag.Flag) {
@@ -407,9 +425,6 @@ func checkCombination(flags *flag.FlagSet, opts options) error {
 	}
 	if opts.profileDir != "" && len(opts.parts) > 1 {
 		errs = append(errs, errors.New("parts would overwrite each other's profiles, so -profiles needs a single one in -parts"))
-	}
-	if slices.Equal(opts.systems, filter(opts.systems, isEtcd)) && slices.Equal(opts.workloads, []string{workloadE.name}) {
-		errs = append(errs, errors.New("go-ycsb's binding for etcd cannot run workload E; select another system or workload"))
 	}
 	if slices.Contains(opts.events, eventJoin) != slices.Contains(opts.events, eventRemoval) {
 		errs = append(errs, errors.New("the removal undoes the join; select both -events, or neither"))

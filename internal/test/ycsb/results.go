@@ -28,12 +28,15 @@ type results struct {
 	Latency    *part[latencyRun]    `json:"latency,omitempty"`
 	Kill       *part[killRun]       `json:"kill,omitempty"`
 
+	ManyKeys *part[throughputRun] `json:"many_keys,omitempty"`
+
 	Distance *part[distanceRun] `json:"distance,omitempty"`
 
 	ScaleOut *part[scaleRun] `json:"scale_out,omitempty"`
 
 	Large      *part[throughputRun] `json:"large,omitempty"`
 	Tail       *part[tailRun]       `json:"tail,omitempty"`
+	Sustained  *part[sustainedRun]  `json:"sustained,omitempty"`
 	SmallCache *part[throughputRun] `json:"small_cache,omitempty"`
 	Container  *part[containerRun]  `json:"container,omitempty"`
 
@@ -161,10 +164,12 @@ func publish(docsDir string, measured results) error {
 	saved.Throughput = cmp.Or(measured.Throughput, saved.Throughput)
 	saved.Latency = cmp.Or(measured.Latency, saved.Latency)
 	saved.Kill = cmp.Or(measured.Kill, saved.Kill)
+	saved.ManyKeys = cmp.Or(measured.ManyKeys, saved.ManyKeys)
 	saved.Distance = cmp.Or(measured.Distance, saved.Distance)
 	saved.ScaleOut = cmp.Or(measured.ScaleOut, saved.ScaleOut)
 	saved.Large = cmp.Or(measured.Large, saved.Large)
 	saved.Tail = cmp.Or(measured.Tail, saved.Tail)
+	saved.Sustained = cmp.Or(measured.Sustained, saved.Sustained)
 	saved.SmallCache = cmp.Or(measured.SmallCache, saved.SmallCache)
 	saved.Container = cmp.Or(measured.Container, saved.Container)
 	saved.Recovery = cmp.Or(measured.Recovery, saved.Recovery)
@@ -183,7 +188,7 @@ func publish(docsDir string, measured results) error {
 		return err
 	}
 	page := string(content)
-	for _, s := range saved.sections() {
+	for _, s := range append(saved.sections(), section{sectionSummary, saved.summaryTable()}) {
 		page, err = replaceSection(page, s)
 		if err != nil {
 			return err

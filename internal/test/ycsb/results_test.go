@@ -46,12 +46,12 @@ func TestThroughputTables(t *testing.T) {
 		throughputInRounds(systemRondo, workloadA, 2000, 3000, 8000),
 		throughputInRounds(systemLinearizable, workloadA, 999, 1999, 3999),
 		throughputInRounds(systemEtcd, workloadA, 1000, 2000, 4000),
-		throughputInRounds(systemRondo, workloadE, 100, 200, 300),
+		throughputInRounds(systemRondo, workloadF, 100, 200, 300),
 	)
 	checkContains(t, throughputTables(runs),
 		"| A (50% updates) | 3,000 | 2,000 | **2.00** | 2.00, 1.50, 2.00 | 3 / 3 |\n",
 		"| A (50% updates) | 1,999 | 2,000 | **0.99** | 0.99, 0.99, 0.99 | 3 / 3 |\n",
-		"| E (short scans) | 200 | – | | | 3 / – |\n",
+		"| F (read-modify-write) | 200 | – | | | 3 / – |\n",
 	)
 }
 
@@ -118,6 +118,46 @@ func TestDistanceSection(t *testing.T) {
 	)
 }
 
+func manyKeysRuns() *part[throughputRun] {
+	return &part[throughputRun]{Runs: slices.Concat(
+		throughputInRounds(systemRondo, workloadTxn, 999),
+		throughputInRounds(systemEtcd, workloadTxn, 2000),
+		throughputInRounds(systemHTTP, workloadTxn, 1500),
+		throughputInRounds(systemGateway, workloadTxn, 1000),
+	)}
+}
+
+func TestManyKeysTable(t *testing.T) {
+	checkContains(t, manyKeysTable(manyKeysRuns().Runs),
+		"| Transactions (2 writes) | Go | 999 | 2,000 | **0.49** | 0.49 | 1 / 1 |\n",
+		"| Transactions (2 writes) | Plain HTTP | 1,500 | 1,000 | **1.50** | 1.50 | 1 / 1 |\n",
+	)
+}
+
+func sustainedRuns() *part[sustainedRun] {
+	ours := throughputRun{runID: runID{systemRondo, 1}, OpsPerSecond: 300, footprint: footprint{ResidentMiB: 1000}}
+	theirs := throughputRun{runID: runID{systemEtcd, 1}, OpsPerSecond: 100, footprint: footprint{ResidentMiB: 250}}
+	return &part[sustainedRun]{Runs: []sustainedRun{
+		{throughputRun: ours, ByInterval: []float64{500, 400, 300, 200, 100}, LoadSeconds: 80},
+		{throughputRun: theirs, ByInterval: []float64{100, 100, 100, 100, 100}, LoadSeconds: 40},
+	}}
+}
+
+func TestSustainedTable(t *testing.T) {
+	checkContains(t, sustainedTable(sustainedRuns().Runs), "| Rondo / etcd | 5.00 | 4.00 | 3.00 | 2.00 | 1.00 | **3.00** | | | |\n")
+}
+
+func TestSummaryNamesTheWinners(t *testing.T) {
+	summary := results{ManyKeys: manyKeysRuns(), Sustained: sustainedRuns()}.summaryTable()
+	assert.Equal(t, `| Measurement | Rondo | etcd | Winner | Winner over plain HTTP |
+| --- | --- | --- | --- | --- |
+| [Sustained reads and updates](#sustained-throughput) (ops/s) | 300 | 100 | Rondo, 3.00× | – |
+| [Bulk load of the large data set](#sustained-throughput) (s) | 80 | 40 | **etcd, 2.00×** | – |
+| [Transactions](#requests-on-many-keys) (requests/s) | 999 | 2,000 | **etcd, 2.01×** | Rondo, 1.50× |
+| [Memory of a node](#sustained-throughput) (MiB) | 1,000 | 250 | **etcd, 4.00×** | – |
+`, summary)
+}
+
 func TestKillTable(t *testing.T) {
 	runs := []killRun{killWithOutage(systemEtcd, 5), killWithOutage(systemEtcd, 8)}
 	checkContains(t, killTable(runs), "| etcd | The leader | 1,000 | 800 | 1.25, 2 | 64, 64 |\n")
@@ -137,9 +177,11 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		Latency: &part[latencyRun]{Runs: []latencyRun{{runID: runID{systemRondo, 1}, Rate: 1000, OpsPerSecond: 10}}},
 		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},
 
-		Distance: distanceRuns(),
-		ScaleOut: scaleRuns(),
-		Recovery: recoveryRuns(),
+		ManyKeys:  manyKeysRuns(),
+		Sustained: sustainedRuns(),
+		Distance:  distanceRuns(),
+		ScaleOut:  scaleRuns(),
+		Recovery:  recoveryRuns(),
 
 		HeavyWriter:  &part[heavyRun]{Runs: []heavyRun{{Nodes: 3, Load: "1mib", Current: trafficRun{Rates: []float64{30}, Slowest: []float64{80}}}}},
 		BeyondMemory: &part[fillRun]{Runs: []fillRun{{Phase: "Load", ValueBytes: 1e9, Tables: []int{4, 30}}}},

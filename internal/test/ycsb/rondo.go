@@ -8,10 +8,8 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"strings"
 
 	"github.com/pingcap/go-ycsb/pkg/prop"
-	"github.com/pingcap/go-ycsb/pkg/ycsb"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -122,7 +120,7 @@ func (c *rondoCluster) shutDownNodes() error {
 // createBucket sends only the settings that differ from the defaults.
 func createBucket(ctx context.Context, rondo *client.Client, system string, layout keyLayout) error {
 	settings := map[string]string{}
-	if system == systemLinearizable {
+	if system == systemLinearizable || layout == transactionalKeys {
 		settings["consistency"] = "linearizable"
 	}
 	if layout == sortedKeys {
@@ -135,17 +133,12 @@ func createBucket(ctx context.Context, rondo *client.Client, system string, layo
 	return rondo.Do(ctx, client.Request{Method: http.MethodPut, Path: "/v1/buckets/" + bucketName, Body: body}, nil)
 }
 
-func (c *rondoCluster) binding() ycsb.DB { return c.db }
+func (c *rondoCluster) binding() binding { return c.db }
 
 func (c *rondoCluster) nodes() []node { return c.members }
 
 func (c *rondoCluster) insertBatch(ctx context.Context, records []record) error {
-	var puts []api.Operation
-	for _, r := range records {
-		value := api.Value{Data: r.value, ContentType: "application/json"} // as a node detects it in a Put
-		puts = append(puts, api.Operation{Key: api.Key(c.db.keyPrefix + r.key), Value: value})
-	}
-	return sendBatch(ctx, c.bulk, puts)
+	return rondoBinding{client: c.bulk, keyPrefix: c.db.keyPrefix}.putAll(ctx, records)
 }
 
 func (c *rondoCluster) sendInTurn(ctx context.Context, turn int, operation string, records []record) (err error) {
@@ -156,36 +149,19 @@ func (c *rondoCluster) sendInTurn(ctx context.Context, turn int, operation strin
 	case operationWrite:
 		_, err = rondo.Put(ctx, bucketName, records[0].key, records[0].value)
 	case operationTxn:
-		var puts []api.TxnOperation
-		for _, r := range records {
-			puts = append(puts, api.TxnOperation{Action: api.TxnPut, Bucket: bucketName, Key: api.Key(r.key), Value: api.Value{Data: r.value}})
-		}
-		_, err = rondo.Commit(ctx, puts)
+		err = rondoBinding{client: rondo}.commit(ctx, records)
 	}
 	return err
 }
 
 // readBatch reads the keys of the records from all replicas.
 func (c *rondoCluster) readBatch(ctx context.Context, records []record) error {
-	var gets []api.Operation
+	var keys []string
 	for _, r := range records {
-		gets = append(gets, api.Operation{Key: api.Key(c.db.keyPrefix + r.key), Get: true})
+		keys = append(keys, r.key)
 	}
-	return sendBatch(ctx, c.bulk.With(client.Options{R: "all"}), gets)
-}
-
-// sendBatch fails unless every operation succeeds.
-func sendBatch(ctx context.Context, rondo *client.Client, operations []api.Operation) error {
-	results, err := rondo.Batch(ctx, bucketName, operations)
-	if err != nil {
-		return err
-	}
-	for i, result := range results {
-		if result.Status != http.StatusOK {
-			return fmt.Errorf("key %q: %s: %s", operations[i].Key, result.Code, result.Detail)
-		}
-	}
-	return nil
+	_, err := rondoBinding{client: c.bulk.With(client.Options{R: "all"}), keyPrefix: c.db.keyPrefix}.getAll(ctx, keys)
+	return err
 }
 
 func (c *rondoCluster) compactions(ctx context.Context) (int, error) {
@@ -234,7 +210,7 @@ func (c *rondoCluster) stop() error {
 	return errors.Join(c.db.Close(), c.plainHTTP.Close(), proc.KillAll(c.processes), c.removeContainers())
 }
 
-// rondoBinding is a ycsb.DB for Rondo. It does the same work as go-ycsb's binding for etcd: a record
+// rondoBinding is the binding for Rondo. It does the same work as go-ycsb's binding for etcd: a record
 // is one value, a JSON object with its fields in base64. A read decodes the whole record, and an
 // update replaces it without reading it and without a condition.
 type rondoBinding struct {
@@ -259,26 +235,8 @@ func (b rondoBinding) Read(ctx context.Context, table, key string, _ []string) (
 	return decodeRecord(object)
 }
 
-// Scan fails unless the first record is that of startKey, which the workloads have always loaded.
-func (b rondoBinding) Scan(ctx context.Context, table, startKey string, count int, _ []string) ([]map[string][]byte, error) {
-	records := make([]map[string][]byte, 0, count)
-	for object, err := range b.client.Group(ctx, table, b.keyPrefix, client.Range{From: startKey, Limit: count}) {
-		if err != nil {
-			return nil, err
-		}
-		if len(records) == 0 && strings.TrimPrefix(string(object.Key), b.keyPrefix) != startKey {
-			return nil, fmt.Errorf("the scan from key %q starts at %q", startKey, object.Key)
-		}
-		record, err := decodeRecord(object)
-		if err != nil {
-			return nil, err
-		}
-		records = append(records, record)
-	}
-	if len(records) == 0 {
-		return nil, fmt.Errorf("the scan from key %q found no records", startKey)
-	}
-	return records, nil
+func (rondoBinding) Scan(context.Context, string, string, int, []string) ([]map[string][]byte, error) {
+	return nil, errNeedsScanner
 }
 
 func (b rondoBinding) Update(ctx context.Context, table, key string, fields map[string][]byte) error {
@@ -296,6 +254,74 @@ func (b rondoBinding) Insert(ctx context.Context, table, key string, fields map[
 
 func (b rondoBinding) Delete(ctx context.Context, table, key string) error {
 	_, err := b.client.Delete(ctx, table, b.keyPrefix+key)
+	return err
+}
+
+func (b rondoBinding) getRange(ctx context.Context, start, end string, limit int) ([][]byte, error) {
+	var values [][]byte
+	for object, err := range b.client.Group(ctx, bucketName, b.keyPrefix, client.Range{From: start, To: end, Limit: limit}) {
+		if err != nil {
+			return nil, err
+		}
+		values = appendNewest(values, object.Values)
+	}
+	return values, nil
+}
+
+func (b rondoBinding) getAll(ctx context.Context, keys []string) ([][]byte, error) {
+	var gets []api.Operation
+	for _, key := range keys {
+		gets = append(gets, api.Operation{Key: api.Key(b.keyPrefix + key), Get: true})
+	}
+	results, err := b.sendBatch(ctx, gets)
+	if err != nil {
+		return nil, err
+	}
+	var values [][]byte
+	for _, result := range results {
+		values = appendNewest(values, result.Values)
+	}
+	return values, nil
+}
+
+// appendNewest appends the first of a key's versions, if it has any.
+func appendNewest(values [][]byte, versions []api.Value) [][]byte {
+	if len(versions) == 0 {
+		return values
+	}
+	return append(values, versions[0].Data)
+}
+
+func (b rondoBinding) putAll(ctx context.Context, records []record) error {
+	var puts []api.Operation
+	for _, r := range records {
+		value := api.Value{Data: r.value, ContentType: "application/json"} // as a node detects it in a Put
+		puts = append(puts, api.Operation{Key: api.Key(b.keyPrefix + r.key), Value: value})
+	}
+	_, err := b.sendBatch(ctx, puts)
+	return err
+}
+
+// sendBatch fails unless every operation succeeds.
+func (b rondoBinding) sendBatch(ctx context.Context, operations []api.Operation) ([]api.Result, error) {
+	results, err := b.client.Batch(ctx, bucketName, operations)
+	if err != nil {
+		return nil, err
+	}
+	for i, result := range results {
+		if result.Status != http.StatusOK {
+			return nil, fmt.Errorf("key %q: %s: %s", operations[i].Key, result.Code, result.Detail)
+		}
+	}
+	return results, nil
+}
+
+func (b rondoBinding) commit(ctx context.Context, records []record) error {
+	var puts []api.TxnOperation
+	for _, r := range records {
+		puts = append(puts, api.TxnOperation{Action: api.TxnPut, Bucket: bucketName, Key: api.Key(b.keyPrefix + r.key), Value: api.Value{Data: r.value}})
+	}
+	_, err := b.client.Commit(ctx, puts)
 	return err
 }
 

@@ -9,8 +9,10 @@ import (
 )
 
 const (
-	// sectionCPU is the second section of the throughput part. The others are named after their parts.
-	sectionCPU = "cpu"
+	// sectionSummary draws on several parts, and sectionCPU is the second section of the throughput part.
+	// The others are named after their parts.
+	sectionSummary = "summary"
+	sectionCPU     = "cpu"
 
 	// notMeasured fills a cell without a result.
 	notMeasured = "–"
@@ -20,7 +22,7 @@ const (
 	minAchievedShare = 0.95
 )
 
-var allSections = append([]string{sectionCPU}, allParts...)
+var allSections = append([]string{sectionSummary, sectionCPU}, allParts...)
 
 // section is generated Markdown for a place in the page.
 type section struct {
@@ -42,6 +44,9 @@ func (r results) sections() []section {
 	if r.Kill != nil {
 		sections = append(sections, section{partKill, killTable(r.Kill.Runs) + "\n" + r.Kill.Setting.sentence()})
 	}
+	if r.ManyKeys != nil {
+		sections = append(sections, section{partManyKeys, manyKeysTable(r.ManyKeys.Runs) + "\n" + r.ManyKeys.Setting.sentenceWithDuration()})
+	}
 	if r.Distance != nil {
 		sections = append(sections, section{partDistance, distanceSection(r.Distance)})
 	}
@@ -53,6 +58,9 @@ func (r results) sections() []section {
 	}
 	if r.Tail != nil {
 		sections = append(sections, section{partTail, tailTable(r.Tail) + "\n" + r.Tail.Setting.sentence()})
+	}
+	if r.Sustained != nil {
+		sections = append(sections, section{partSustained, sustainedTable(r.Sustained.Runs) + "\n" + r.Sustained.Setting.sentenceWithDuration()})
 	}
 	if r.SmallCache != nil {
 		sections = append(sections, section{partSmallCache, largeTable(r.SmallCache.Runs) + "\n" + r.SmallCache.Setting.sentenceWithDuration()})
@@ -175,17 +183,24 @@ func throughputRow(runs []throughputRun, system string, w workload) []string {
 
 // ratioCells shows the median ratio of the throughputs, and the ratio in each round.
 func ratioCells(ours, theirs []throughputRun) (medianRatio, byRound string) {
-	if len(ours) == 0 || len(theirs) == 0 {
+	ratios := ratiosByRound(ours, theirs)
+	if len(ratios) == 0 {
 		return "", ""
 	}
-	var ratios []float64
 	var ratioTexts []string
-	for round := range ours {
-		ratio := ours[round].OpsPerSecond / theirs[round].OpsPerSecond
-		ratios = append(ratios, ratio)
+	for _, ratio := range ratios {
 		ratioTexts = append(ratioTexts, formatRatio(ratio))
 	}
 	return "**" + formatRatio(median(ratios)) + "**", strings.Join(ratioTexts, ", ")
+}
+
+// ratiosByRound returns no ratios if either system has no runs.
+func ratiosByRound(ours, theirs []throughputRun) []float64 {
+	var ratios []float64
+	for round := range min(len(ours), len(theirs)) {
+		ratios = append(ratios, ours[round].OpsPerSecond/theirs[round].OpsPerSecond)
+	}
+	return ratios
 }
 
 // largeTable has a row for each workload and system. A ratio compares a system with its rival.

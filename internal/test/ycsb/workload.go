@@ -54,7 +54,7 @@ var (
 	}
 	// These are the scan lengths of the original YCSB. The file in go-ycsb scans one record.
 	workloadE = workload{
-		name: "e", title: "E", mix: "short scans",
+		name: "e", title: "E", mix: "range reads",
 		properties: "scanproportion=0.95 insertproportion=0.05 maxscanlength=100 scanlengthdistribution=uniform",
 	}
 	workloadF = workload{
@@ -62,7 +62,8 @@ var (
 		properties: "readproportion=0.5 readmodifywriteproportion=0.5",
 	}
 
-	allWorkloads = []workload{workloadLoad, workloadA, workloadB, workloadC, workloadUniform, workloadD, workloadE, workloadF}
+	// allWorkloads are those on single keys.
+	allWorkloads = []workload{workloadLoad, workloadA, workloadB, workloadC, workloadUniform, workloadD, workloadF}
 )
 
 func workloadNames() []string {
