@@ -1,5 +1,5 @@
-// Package cluster has no code. Its directory holds the services that concern the cluster as a whole,
-// rather than one key or one node:
+// Package cluster groups the services that concern the cluster as a whole, rather than one key or
+// one node. It has no code of its own. Its subpackages fall into three groups:
 //
 //   - What the members agree on: paxos, topology, auth, clock and dynamotable.
 //   - What is gathered from all members: health, history and watch.

@@ -1,5 +1,7 @@
 //go:build system
 
+// Package deploy_test tests the deployment files in this directory, such as the container image,
+// the Compose files, the Helm chart and the alerts, and the guides that use them.
 package deploy_test
 
 import (

@@ -1,6 +1,6 @@
-// Package peer is the replica protocol, by which one node reads and writes on another. Client and
-// server are in one package because they are two ends of one format. The package makes no
-// decisions: the Handler decides what a message does, and the coordinator which node to ask.
+// Package peer is the network transport for requests between nodes. Client and server are in one
+// package because they are two ends of one format. The package makes no decisions: the Handler
+// decides what a message does, and the coordinator which node to ask.
 //
 // Messages are length-framed and multiplexed over one persistent TCP connection per direction, plus
 // a second one for large payloads, so that a value of several megabytes does not delay small ones.

@@ -1,5 +1,5 @@
-// Package storage keeps one node's objects, hints and metadata in a goleveldb database, and reports
-// accurately what is on disk. It knows nothing about other nodes.
+// Package storage keeps one node's objects, hints and metadata in a goleveldb database. It tracks
+// which writes are durable, and knows nothing about other nodes.
 //
 // # Guarantees
 //

@@ -1,5 +1,5 @@
-// Package clock provides the cluster time, by which a node timestamps writes and expires values, so
-// that one wrong wall clock destroys nothing.
+// Package clock provides the cluster time, which nodes use to timestamp writes and expire values,
+// so that a wrong wall clock on one member does not cause data loss.
 //
 // The cluster time advances with the monotonic clock. It is set only when the node has compared the
 // wall clocks of the members, so a jump of one clock has no effect. The first rule that applies wins:

@@ -1,5 +1,6 @@
-// Package lineage maintains the api.Lineage of a cluster, which decides whether the cluster may write to
-// a backup location. Like a timeline history in PostgreSQL, it shows where two copies have diverged.
+// Package lineage distinguishes a cluster from its clones, so that they do not write to the same
+// backup location. It maintains the cluster's api.Lineage, a sequence of marks that shows where two
+// copies have diverged, like a timeline history in PostgreSQL.
 //
 // The members agree on each mark. A mark names the process that issued it, and a process belongs to only
 // one cluster, so a clone never has a mark that its original issued after the copy was made.

@@ -1,5 +1,5 @@
-// Package watch notifies the clients of one node of keys that change anywhere in the cluster. It
-// handles only the names of keys: it neither reads nor stores values.
+// Package watch implements watches and the change feed, which tell clients which keys have changed
+// anywhere in the cluster. It handles only the names of keys: it neither reads nor stores values.
 //
 // Each node logs the changes of its own store, for the buckets that are being watched (Source). A node
 // that has watchers long-polls those logs on all members (Hub), and passes each key to the matching

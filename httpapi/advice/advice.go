@@ -1,5 +1,6 @@
-// Package advice serves GET /v1/advice. It collects the samples of all nodes (gather.go), and turns
-// them into what each weaker consistency level would save and risk (choices.go). See
+// Package advice helps users choose a consistency level, by reporting how much latency each weaker
+// level would save and what it would risk. It serves GET /v1/advice: it collects the samples of all
+// nodes (gather.go), and turns them into figures for each level (choices.go). See
 // docs/design/advice.md.
 //
 // Invariants:

@@ -1,5 +1,6 @@
-// Package admission lets writes enter a store no faster than it compacts them, by delaying the
-// writers that send the most bytes. docs/design/admission.md explains the design.
+// Package admission implements admission control for writes: when compaction falls behind, it
+// delays the writers that send the most bytes. Writes thus enter a store no faster than it compacts
+// them. docs/design/admission.md explains the design.
 //
 //   - [Backlog] measures how far a store's compactions are behind, and gives the rate for each writer.
 //   - [Reports] holds the backlogs of other nodes.

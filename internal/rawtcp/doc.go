@@ -1,4 +1,5 @@
-// Package rawtcp reads and writes TCP connections without notifying the Go scheduler.
+// Package rawtcp reduces the CPU cost of TCP reads and writes on Linux, by making their system
+// calls without notifying the Go scheduler.
 //
 // Package net announces each read and write as a system call that may block, although its sockets are
 // non-blocking. If the process has just been idle, that wakes the runtime's monitor thread (sysmon),

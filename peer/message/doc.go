@@ -1,5 +1,5 @@
-// Package message holds what messages between nodes have in common. It does not send them; package
-// peer does.
+// Package message defines the encodings and errors that messages between nodes share. It does not
+// send messages; package peer does.
 //
 // # Files
 //

@@ -1,7 +1,6 @@
-// Package replica is the replica's side of the replication protocol. It serves the reads, writes,
-// Paxos prepares and index scans of coordinators (package quorum), including this node's own, from
-// the local store. A replica never contacts other nodes and never creates versions: it only merges
-// the objects that it is sent.
+// Package replica serves the reads, writes, Paxos prepares and index scans of coordinators (package
+// quorum) from a node's local store. The coordinator may be on the same node. A replica never
+// contacts other nodes and never creates versions: it only merges the objects that it is sent.
 //
 //	replica.go        Replica, and the checks of ring version and ownership
 //	read.go           reads of single keys and of batches

@@ -1,6 +1,6 @@
-// Package request defines the terms of a client request that the coordinator, the replica and the
-// version rules share: the value to write, consistency levels, bucket settings, and the error type
-// of all operations. It does no I/O and has no state.
+// Package request defines the types that describe a client request: the value to write, consistency
+// levels, bucket settings, and the error type of all operations. The coordinator, the replica and
+// package version share them. The package does no I/O and has no state.
 //
 //	value.go       Value, and the limits on values
 //	level.go       Level: one, quorum, all, local, each

@@ -1,6 +1,6 @@
-// Package staleness keeps the samples from which a node tells what weaker consistency levels would
-// save and miss. The coordinator takes the samples from real requests; nothing is modeled. See
-// docs/design/advice.md.
+// Package staleness records how much latency weaker consistency levels would save, and how often
+// their reads would be stale. The coordinator takes the samples from real requests; nothing is
+// modeled. See docs/design/advice.md.
 //
 //	compare.go    decides whether a replica's object was stale
 //	recorder.go   keeps recent samples by bucket, and totals for metrics

@@ -1,8 +1,8 @@
-// Package register implements the rules by which the keys of linearizable buckets change. Each key is
+// Package register implements the consensus rules for the keys of linearizable buckets. Each key is
 // an independent register, and every read and write of it takes effect atomically. The protocol is
 // CASPaxos (Rystsov, "CASPaxos: Replicated State Machines without logs", 2018, arXiv 1802.07000),
-// with one promise for all registers of a replica group instead of one for each. The package is pure:
-// it uses no I/O, wall clock, goroutine or lock.
+// with one promise for all registers of a replica group instead of one for each. The package is
+// pure: it uses no I/O, wall clock, goroutine or lock.
 //
 //   - An owner becomes the leader of a replica group when a majority of the owners has promised its
 //     ballot. They reject all lower ballots from then on.

@@ -1,6 +1,7 @@
-// Package vclock tracks causality: version vectors with a dot cloud, objects with siblings and
-// tombstones, their merge, their canonical encoding, and the context tokens that clients hold. It is
-// pure: it uses no I/O, wall clock, goroutine or lock.
+// Package vclock implements vector clocks, which determine whether one version of a key supersedes
+// another or is concurrent with it. It defines objects with siblings and tombstones, their merge,
+// their canonical encoding, and the context tokens that clients hold. A clock is a version vector
+// with a dot cloud. The package is pure: it uses no I/O, wall clock, goroutine or lock.
 //
 // An object is a dotted version vector set (Gonçalves, Almeida, Baquero, Fonte: "Scalable and
 // Accurate Causality Tracking for Eventually Consistent Stores", DAIS 2014). The invariants are:

@@ -1,5 +1,6 @@
-// Package burst sends bursts of every request that reads or writes values to three nodes with 1 GiB
-// each. No node may be killed, and another user's small requests must succeed. "make burst" runs it.
+// Package burst tests that nodes do not run out of memory under bursts of requests. It sends bursts
+// of every request that reads or writes values to three nodes with 1 GiB each. No node may be
+// killed, and another user's small requests must succeed. "make burst" runs it.
 //
 // Files:
 //

@@ -1,5 +1,6 @@
-// Package golden holds what each release of Rondo has written and promised, and checks later builds
-// against it. docs/stability.md states the promises. testdata has one directory for each release:
+// Package golden tests backward compatibility, by checking the current build against the data and
+// interfaces recorded for each release. docs/stability.md states what must stay compatible.
+// testdata has one directory for each release:
 //
 //	cluster.zip     the data directories of a cluster; see node.TestGoldenCluster
 //	cluster.json    what its clients held, such as contexts and passwords, and its Merkle roots

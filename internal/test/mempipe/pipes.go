@@ -1,5 +1,5 @@
-// Package mempipe provides a listener in memory. Unlike memnet, it needs only the standard library, so
-// the tests of package client may import it.
+// Package mempipe provides an in-memory net.Listener for tests. Unlike memnet, it needs only the
+// standard library, so the tests of package client may import it.
 package mempipe
 
 import (

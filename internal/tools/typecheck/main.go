@@ -1,5 +1,5 @@
-// Command typecheck checks that the packages of a module, and their tests, are valid Go
-// on other operating systems:
+// Command typecheck checks that the packages of a module, and their tests, are valid Go on other
+// operating systems.
 //
 //	go run ./typecheck ../.. darwin windows
 //

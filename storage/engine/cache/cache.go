@@ -1,6 +1,6 @@
-// Package cache is a bounded map from byte keys to byte values outside the Go heap. Its memory,
-// including the index, is mapped once and never grows. It contains no pointers, and the garbage
-// collector neither scans nor counts it.
+// Package cache provides the read cache of the store: a bounded map from byte keys to byte values
+// outside the Go heap. Its memory, including the index, is mapped once and never grows. It contains
+// no pointers, and the garbage collector neither scans nor counts it.
 //
 // A value begins with its digest, which the cache keeps for much longer than the rest of the value.
 package cache

@@ -1,6 +1,6 @@
-// Package disk sits between goleveldb and its files, and reports accurately what is on disk. It adds
-// the fsyncs that goleveldb omits, detects disks that fail, stall or return I/O errors, and keeps
-// large background operations from delaying requests. It does not interpret the store's records.
+// Package disk is the file layer beneath goleveldb, which makes writes durable and detects disks
+// that fail, stall or return I/O errors. It adds the fsyncs that goleveldb omits, and keeps large
+// background operations from delaying requests. It does not interpret the store's records.
 //
 // In goleveldb's terms, a journal is a write-ahead log, a table is an SSTable, and the manifest
 // records which tables are live.

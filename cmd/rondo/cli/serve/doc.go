@@ -1,5 +1,6 @@
-// Package serve implements "rondo serve" and "rondo config". It handles what belongs to the process
-// and not to the node: flags, signals, logging, and tuning of the Go runtime.
+// Package serve implements "rondo serve", which runs a node, and "rondo config", which shows its
+// settings. It handles what belongs to the process and not to the node: flags, signals, logging,
+// and tuning of the Go runtime.
 //
 // The files:
 //

@@ -1,5 +1,6 @@
-// Package verify implements "rondo verify". It is only the user interface: the workload is in
-// lab/verify, and the history checker is in lab/check.
+// Package verify implements "rondo verify", which checks a cluster's consistency guarantees under
+// load and faults. It is only the user interface: the workload is in lab/verify, and the history
+// checker is in lab/check.
 //
 // The files:
 //

@@ -1,6 +1,7 @@
 //go:build system
 
-// Command goshop is the conformance suite's shop for the Go client. See ../README.md.
+// Command goshop is an example application that the conformance suite runs to test the Go client.
+// See "The shop" in ../README.md.
 package main
 
 import (
