@@ -23,7 +23,7 @@ const TxnIdempotencyTTL = 10 * time.Minute
 // BucketKey names a key and its bucket.
 type BucketKey struct {
 	Bucket string
-	Key    string
+	Key    Key
 }
 
 // TxnAction is what an operation of a transaction does. In JSON, it names the field with the key.

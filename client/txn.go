@@ -192,7 +192,7 @@ type Txn struct {
 
 // Get returns the value of a key, and whether the key exists.
 func (t *Txn) Get(bucket, key string) (api.Value, bool) {
-	position, isKnown := t.positions[api.BucketKey{Bucket: bucket, Key: key}]
+	position, isKnown := t.positions[api.BucketKey{Bucket: bucket, Key: api.Key(key)}]
 	switch {
 	case !isKnown:
 		t.fail(bucket, key, "was not read: add it to the keys of Transact")
@@ -214,7 +214,7 @@ func (t *Txn) Patch(bucket, key string, patch []byte) { t.write(api.TxnPatch, bu
 func (t *Txn) Delete(bucket, key string) { t.write(api.TxnDelete, bucket, key, nil) }
 
 func (t *Txn) write(action api.TxnAction, bucket, key string, data []byte) {
-	o := t.operation(api.BucketKey{Bucket: bucket, Key: key})
+	o := t.operation(api.BucketKey{Bucket: bucket, Key: api.Key(key)})
 	if o.Action.IsWrite() {
 		// If the last write won, a transfer from an account to itself would create money.
 		t.fail(bucket, key, "is written twice: combine the changes in one write")
@@ -229,7 +229,7 @@ func (t *Txn) write(action api.TxnAction, bucket, key string, data []byte) {
 func (t *Txn) operation(key api.BucketKey) *api.TxnOperation {
 	if _, exists := t.positions[key]; !exists {
 		t.positions[key] = len(t.operations)
-		t.operations = append(t.operations, api.TxnOperation{Bucket: key.Bucket, Key: api.Key(key.Key)})
+		t.operations = append(t.operations, api.TxnOperation{Bucket: key.Bucket, Key: key.Key})
 	}
 	return &t.operations[t.positions[key]]
 }

@@ -50,6 +50,22 @@ func TestTransactRetriesAfterConflict(t *testing.T) {
 	assert.NotZero(t, copied.Values[0].Expires)
 }
 
+// The same key, which need not be UTF-8, fits both Commit and Transact.
+func TestTransactReadsBinaryKey(t *testing.T) {
+	rondo, bucket := newLinearizableBucket(t)
+	key := api.Key("k\xff")
+	put := api.TxnOperation{Action: api.TxnPut, Bucket: bucket, Key: key, Value: api.Value{Data: []byte("1")}}
+	_, err := rondo.Commit(t.Context(), []api.TxnOperation{put})
+	require.NoError(t, err)
+
+	err = rondo.Transact(t.Context(), []api.BucketKey{{Bucket: bucket, Key: key}}, func(txn *client.Txn) error {
+		value, _ := txn.Get(bucket, string(key))
+		assert.Equal(t, "1", string(value.Data))
+		return nil
+	})
+	require.NoError(t, err)
+}
+
 func TestFailedTransactWritesNothing(t *testing.T) {
 	rondo, bucket := newLinearizableBucket(t)
 	for want, test := range map[string]struct {

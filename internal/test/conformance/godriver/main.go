@@ -339,13 +339,13 @@ func commit(ctx context.Context, db *client.Client, c command) (r reply, _ error
 func transact(ctx context.Context, db *client.Client, c command) (r reply, _ error) {
 	var keys []api.BucketKey
 	for _, key := range c.Keys {
-		keys = append(keys, api.BucketKey{Bucket: c.Bucket, Key: string(key)})
+		keys = append(keys, api.BucketKey{Bucket: c.Bucket, Key: api.Key(key)})
 	}
 	err := db.Transact(ctx, keys, func(txn *client.Txn) error {
 		r.Calls++
 		for _, key := range keys {
-			value, _ := txn.Get(key.Bucket, key.Key)
-			txn.Put(key.Bucket, key.Key, slices.Concat(value.Data, c.Value))
+			value, _ := txn.Get(key.Bucket, string(key.Key))
+			txn.Put(key.Bucket, string(key.Key), slices.Concat(value.Data, c.Value))
 		}
 		return nil
 	})
