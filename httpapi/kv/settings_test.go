@@ -56,3 +56,39 @@ func FuzzSettings(f *testing.F) {
 func TestDefaultBucket(t *testing.T) {
 	assert.Equal(t, api.DefaultBucket, formatSettings(request.DefaultBucket))
 }
+
+// The error for a setting of the wrong JSON type shows the right form of that setting.
+func TestWrongTypeOfSettingShowsItsForm(t *testing.T) {
+	for body, form := range map[string]string{
+		`{"ttl":3600}`:          `"ttl":"24h"`,
+		`{"index":[["a","b"]]}`: `"index":["email","city,since"]`,
+	} {
+		_, err := parseSettingsPatch([]byte(body))
+		assert.ErrorContains(t, err, form, "PATCH %s", body)
+		_, err = ParseSettings([]byte(body))
+		assert.ErrorContains(t, err, form, "PUT %s", body)
+	}
+}
+
+// If a patch conflicts with the bucket's other settings, the error names fields that correct it.
+func TestConflictWithLinearizableNamesTheCorrection(t *testing.T) {
+	check := func(current, body string) error {
+		settings, err := ParseSettings([]byte(current))
+		require.NoError(t, err)
+		patch, err := parseSettingsPatch([]byte(body))
+		require.NoError(t, err)
+		settings, err = patch.applyTo(settings)
+		require.NoError(t, err)
+		return settings.Check()
+	}
+	const linearizable = `"consistency":"linearizable"`
+	for _, test := range []struct{ current, patch, advice, correction string }{
+		{`"resolve":"merge"`, linearizable, `"resolve":"siblings"`, `"resolve":"siblings"`},
+		{linearizable, `"resolve":"lww"`, `"consistency":"quorum"`, `"consistency":"quorum"`},
+		{`"sloppy":true`, linearizable, "sloppy to false", `"sloppy":false`},
+	} {
+		current := "{" + test.current + "}"
+		assert.ErrorContains(t, check(current, "{"+test.patch+"}"), test.advice)
+		assert.NoError(t, check(current, "{"+test.patch+","+test.correction+"}"))
+	}
+}
