@@ -437,6 +437,8 @@ class AsyncClient:
         """
         if equals == ():
             raise InvalidArgumentError("equals is empty: give it a value, or leave it out")
+        if isinstance(equals, list):
+            raise InvalidArgumentError("equals is a list: use a tuple, with one value per field")
         if equals is UNSET:
             equals = ()
         query = _index_query(by, equals if isinstance(equals, tuple) else (equals,), prefix)

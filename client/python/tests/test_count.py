@@ -25,3 +25,8 @@ class CountTest(ScriptedTest):
         for equals in missing:
             with self.assertRaises(rondodb.InvalidArgumentError):
                 self.db.count("b", by="tags", equals=equals)
+
+    def test_error_for_a_list_asks_for_a_tuple(self) -> None:
+        equals: Any = ["acme", "open"]
+        with self.assertRaisesRegex(rondodb.InvalidArgumentError, "use a tuple"):
+            self.db.count("b", by="tenant,status", equals=equals)
