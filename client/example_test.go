@@ -111,8 +111,10 @@ func ExampleClient_Update() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Printf("%d version: %s\n", len(cart.Values), cart.Values[0].Data)
-	// Output: 1 version: ["bread","milk","tea"]
+	for _, version := range cart.Values {
+		fmt.Printf("%s\n", version.Data)
+	}
+	// Output: ["bread","milk","tea"]
 }
 
 // A session reads from only one replica, but still sees its own writes.
@@ -132,7 +134,9 @@ func ExampleClient_Session() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Printf("%s\n", profile.Values[0].Data)
+	for _, version := range profile.Values {
+		fmt.Printf("%s\n", version.Data)
+	}
 	// Output: {"name":"Bob"}
 }
 
@@ -191,7 +195,9 @@ func ExampleClient_Group() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Printf("%s: %s\n", message.Key, message.Values[0].Data)
+		for _, version := range message.Values {
+			fmt.Printf("%s: %s\n", message.Key, version.Data)
+		}
 	}
 	// Output:
 	// room42/2026-12-20T08:30:00Z: Good morning.

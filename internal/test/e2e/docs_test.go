@@ -230,6 +230,14 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 	return recipes
 }
 
+// foreignData is what other applications write to the buckets of the recipes: keys that begin with
+// a watched key, and siblings. It must not change what the recipes print.
+const foreignData = `
+curl -f -X PUT 'localhost:7070/v1/kv/flags/{shop,mobile,web}-staging' -d '{"dark":false,"search":false}'
+for key in $(curl -f localhost:7070/v1/kv/catalog | jq -r '.keys[]'); do
+  curl -f -X PUT "localhost:7070/v1/kv/catalog/$key" -H 'Rondo-Context: none' -d '{"price":1}'
+done`
+
 // The recipes in docs/guides print what the pages say, in every language that they show. So do the
 // other examples of the Python and TypeScript clients.
 func TestApplicationRecipes(t *testing.T) {
@@ -247,6 +255,7 @@ func TestApplicationRecipes(t *testing.T) {
 
 	t.Run("go", func(t *testing.T) {
 		r := reader{t, r.addresses}
+		r.bash(dir, foreignData)
 		parts := []string{code(setup, "go")}
 		for _, recipe := range recipes {
 			parts = append(parts, recipe.blocks["go"])
@@ -299,6 +308,7 @@ func (r reader) checkScripts(dir, setup string, recipes []guideRecipe) {
 	r.checkTestingGuide(dir)
 
 	for _, script := range scripts {
+		r.bash(dir, foreignData)
 		var programs []string
 		for _, recipe := range recipes {
 			if block := recipe.blocks[script.language]; block != "" {
