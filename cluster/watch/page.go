@@ -153,14 +153,14 @@ func (p *Page) NextKeys(limit int) (keys []*ChangedKey) {
 // reporters count as omitted.
 func (p *Page) RecordRead(key *ChangedKey, omitted []ring.NodeID) {
 	for _, node := range omitted {
-		p.advance(p.logs[node])
+		p.advanceLog(p.logs[node])
 		p.logs[node].cursor.isStalled = true
 	}
 	key.wasRead = true
 }
 
-// advance moves the cursor of a log past the entries whose keys have been delivered.
-func (p *Page) advance(log *nodePage) {
+// advanceLog moves the cursor of a log past the entries whose keys have been delivered.
+func (p *Page) advanceLog(log *nodePage) {
 	if log.cursor.isStalled {
 		return
 	}
@@ -179,13 +179,15 @@ func (p *Page) advance(log *nodePage) {
 	log.cursor.stamp = log.To
 }
 
-// Token returns the position after the keys that have been delivered so far.
-func (p *Page) Token() string {
+// Advance moves all cursors past the keys that have been delivered so far.
+func (p *Page) Advance() {
 	for _, log := range p.logs {
-		p.advance(log)
+		p.advanceLog(log)
 	}
-	return p.feed.token()
 }
+
+// Token returns the position of the cursors. Within a page, call Advance first.
+func (p *Page) Token() string { return p.feed.token() }
 
 // Progress says how far a feed is after a page.
 type Progress int
@@ -197,51 +199,59 @@ const (
 	Blocked                  // too many logs or keys cannot be read now
 )
 
-// Finish ends a page for which NextKeys has no more keys, and returns the token. The page must not be used afterwards.
+// Finish ends a page for which NextKeys has no more keys, and returns the token. The page must not
+// be used afterwards.
 func (p *Page) Finish() (token string, progress Progress) {
-	f := p.feed
-	isAtEnd := map[uint64]bool{}
-	isComplete := !p.lacksLog
-	mayClearLosses := !p.foundLoss && p.sets.layout.Phase() == ring.Stable
+	p.Advance()
+	summary := p.summarize() // first, because dropping cursors invalidates nodePage.cursor
+	p.feed.dropDrainedMembers(summary.isAtEnd)
+	if p.makesUpForLosses(summary) {
+		p.feed.clearLosses(p.sets)
+	}
+	return p.Token(), p.progress(summary)
+}
+
+// pageSummary says how far a page has read the logs.
+type pageSummary struct {
+	isAtEnd      map[uint64]bool // by cursor.node: the log was delivered to its end
+	isComplete   bool            // that is true of all logs that the feed reads
+	hasMore      bool            // a log that is not stalled has further entries
+	isRecovering bool            // a node that has responded is still recovering
+}
+
+func (p *Page) summarize() pageSummary {
+	summary := pageSummary{isAtEnd: map[uint64]bool{}, isComplete: !p.lacksLog}
 	for _, log := range p.logs {
-		p.advance(log)
-		if log.More && !log.cursor.isStalled {
-			progress = Behind
-		}
-		isAtEnd[log.cursor.node] = !log.More && !log.cursor.isStalled
-		isComplete = isComplete && isAtEnd[log.cursor.node]
-		mayClearLosses = mayClearLosses && !log.Recovering
+		isAtEnd := !log.More && !log.cursor.isStalled
+		summary.isAtEnd[log.cursor.node] = isAtEnd
+		summary.isComplete = summary.isComplete && isAtEnd
+		summary.hasMore = summary.hasMore || (log.More && !log.cursor.isStalled)
+		summary.isRecovering = summary.isRecovering || log.Recovering
 	}
+	return summary
+}
 
-	f.cursors = slices.DeleteFunc(f.cursors, func(c cursor) bool {
-		isDrained := c.hasLeft && isAtEnd[c.node]
-		if isDrained && c.isLost {
-			f.lostFormerMembers++
-		}
-		return isDrained
-	})
-	if isComplete && mayClearLosses {
-		f.lostFormerMembers = 0
-		f.maxLostLogs = f.tolerableLosses(p.sets)
-		for i := range f.cursors {
-			f.cursors[i].isLost = false
-		}
-	}
+// makesUpForLosses reports whether the other logs have delivered all that the lost ones had.
+func (p *Page) makesUpForLosses(summary pageSummary) bool {
+	isSettled := p.sets.layout.Phase() == ring.Stable && !summary.isRecovering
+	return isSettled && summary.isComplete && !p.foundLoss
+}
 
-	if p.foundLoss && isComplete {
-		// Only the next page can clear the loss, and a consumer that has caught up may not poll before another loss.
-		progress = Behind
+func (p *Page) progress(summary pageSummary) Progress {
+	isReporting := func(node ring.NodeID) bool { return summary.isAtEnd[hashOf(node)] && !p.logs[node].lacksData }
+	switch {
+	case summary.hasMore:
+		return Behind
+	case summary.isComplete && p.foundLoss:
+		// Only the next page can clear the loss, and a consumer that has caught up may not poll
+		// before another loss.
+		return Behind
+	case summary.isComplete:
+		return CaughtUp
+	case p.feed.needsFormerMember(summary.isAtEnd), !p.sets.hasCoverage(isReporting):
+		return Blocked
 	}
-	if progress == CaughtUp && !isComplete {
-		isReporting := func(node ring.NodeID) bool {
-			log := p.logs[node]
-			return isAtEnd[hashOf(node)] && !log.lacksData
-		}
-		if f.needsFormerMember(isAtEnd) || !p.sets.hasCoverage(isReporting) {
-			progress = Blocked
-		}
-	}
-	return f.token(), progress
+	return CaughtUp
 }
 
 // needsFormerMember reports whether a write may be only in logs that are lost or unread, one of which is that of

@@ -75,6 +75,8 @@ func TestPageStallsTheLogsThatAReadOmits(t *testing.T) {
 		keys := page.NextKeys(10)
 		require.Len(t, keys, 3)
 		page.RecordRead(keys[0], nil)
+		assert.Equal(t, []uint64{0, 0, 0}, stampsOf(page.Token()))
+		page.Advance()
 		assert.Equal(t, []uint64{1, 1, 1}, stampsOf(page.Token()))
 		page.RecordRead(keys[1], test.omitted)
 		page.RecordRead(keys[2], nil)
@@ -228,6 +230,7 @@ func TestTokenResumesWithinAnEntry(t *testing.T) {
 		key := page.NextKeys(1)[0]
 		require.Equal(t, want, key.Name)
 		page.RecordRead(key, nil)
+		page.Advance()
 		f.position = parseToken(page.Token())
 	}
 	assert.Equal(t, cursor{node: hashOf(feedNode(0)), stamp: 1, wasMember: true}, f.cursors[0])

@@ -106,6 +106,27 @@ func (p *position) lostLogs() uint64 {
 	return lost
 }
 
+// clearLosses forgets all lost logs.
+func (p *position) clearLosses(sets readSets) {
+	p.lostFormerMembers = 0
+	p.maxLostLogs = p.tolerableLosses(sets)
+	for i := range p.cursors {
+		p.cursors[i].isLost = false
+	}
+}
+
+// dropDrainedMembers removes the cursors of former members whose logs were read to their ends. A
+// lost log still counts afterwards.
+func (p *position) dropDrainedMembers(isAtEnd map[uint64]bool) {
+	p.cursors = slices.DeleteFunc(p.cursors, func(c cursor) bool {
+		isDrained := c.hasLeft && isAtEnd[c.node]
+		if isDrained && c.isLost {
+			p.lostFormerMembers++
+		}
+		return isDrained
+	})
+}
+
 // hasLostRegion reports whether a visited region was removed. The consumer relies on its logs to report
 // what it lacked, and they never will.
 func (p *position) hasLostRegion(layout *ring.Layout) bool {
