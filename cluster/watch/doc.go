@@ -25,4 +25,5 @@
 //	page.go        Page: advancing a feed past the keys that were delivered
 //	tail.go        the request for a durable log, and sharing it between feeds
 //	position.go    the position of a feed, and its token
+//	cursor.go      the position in one node's log, and its states
 package watch

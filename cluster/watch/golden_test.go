@@ -11,8 +11,8 @@ import (
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
 	resume := position{cluster: 11, subject: 1, logID: 2, region: 3, visited: []uint64{10}, epoch: 4, ringVersion: 5, revision: 6, departures: 7, lostFormerMembers: 8, maxLostLogs: 9, cursors: []cursor{
-		{node: 1, generation: 2, stamp: 3, names: 4, wasMember: true, isRemote: true, isStalled: true},
-		{node: 4, stamp: 1, hasLeft: true, isRemote: true},
+		{node: 1, generation: 2, stamp: 3, names: 4, state: stateRemoteMember, isStalled: true},
+		{node: 4, stamp: 1, state: leftBit | remoteBit},
 		{node: 5, isLost: true, isStalled: true},
 	}}
 	golden.Check(t,

@@ -48,7 +48,7 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 	p := &Page{feed: f, sets: sets, logs: map[ring.NodeID]*nodePage{}, byName: map[string]*ChangedKey{}}
 	f.cursors = slices.DeleteFunc(f.cursors, func(c cursor) bool {
 		_, isLive := responses[c.node]
-		isGone := c.hasLeft && !isLive
+		isGone := c.hasLeft() && !isLive
 		if isGone {
 			f.lostFormerMembers++
 			p.foundLoss = true
@@ -64,7 +64,7 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 		}
 		log := responses[c.node]
 		if log == nil { // the cursor waits for its node
-			c.isRemote = false
+			c.markRequested()
 			p.lacksLog = true
 			continue
 		}
@@ -79,7 +79,7 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 		if log.More && !log.cursor.isStalled {
 			log.cutAt(cut)
 		}
-		log.cursor.isStalled = false
+		log.cursor.clearStalled()
 		p.addKeys(log)
 	}
 	slices.SortStableFunc(p.keys, func(a, b *ChangedKey) int { return cmp.Compare(a.stamp, b.stamp) })
@@ -90,8 +90,8 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 func (p *Page) addLog(c *cursor, log *nodePage) {
 	hasGap := log.From != c.stamp || log.Generation != c.generation
 	// What a remote log has lost before the consumer moved reaches the logs of its first region.
-	if hasGap && !c.isRemote {
-		c.isLost = true
+	if hasGap && !c.isRemote() {
+		c.markLost()
 		p.foundLoss = true
 		p.foundTrimmed = p.foundTrimmed || log.From > c.stamp
 	}
@@ -102,7 +102,7 @@ func (p *Page) addLog(c *cursor, log *nodePage) {
 		first := &log.Changes[0]
 		first.Names = first.Names[min(c.names, uint64(len(first.Names))):]
 	}
-	c.isRemote = false
+	c.markRequested()
 	c.generation = log.Generation
 	c.stamp = log.From
 	log.cursor = c
@@ -154,7 +154,7 @@ func (p *Page) NextKeys(limit int) (keys []*ChangedKey) {
 func (p *Page) RecordRead(key *ChangedKey, omitted []ring.NodeID) {
 	for _, node := range omitted {
 		p.advanceLog(p.logs[node])
-		p.logs[node].cursor.isStalled = true
+		p.logs[node].cursor.markStalled()
 	}
 	key.wasRead = true
 }
@@ -263,5 +263,5 @@ func (p *position) needsFormerMember(isAtEnd map[uint64]bool) bool {
 			missing++
 		}
 	}
-	return missing > p.maxLostLogs && slices.ContainsFunc(p.cursors, func(c cursor) bool { return c.hasLeft })
+	return missing > p.maxLostLogs && slices.ContainsFunc(p.cursors, func(c cursor) bool { return c.hasLeft() })
 }

@@ -142,7 +142,7 @@ func TestFeedWaitsForAFormerMemberThatStillRuns(t *testing.T) {
 	f, sets := newTestFeed(t, 3)
 	responses := logsOf(false, "", "", "")
 	for i, want := range []Progress{CaughtUp, Blocked} {
-		f.cursors = append(f.cursors, cursor{node: uint64(i), wasMember: true, hasLeft: true})
+		f.cursors = append(f.cursors, cursor{node: uint64(i), state: stateFormer})
 		responses[uint64(i)] = nil
 		_, progress := f.newPage(sets, responses).Finish()
 		assert.Equal(t, want, progress, "%d do not respond", i+1)
@@ -233,5 +233,5 @@ func TestTokenResumesWithinAnEntry(t *testing.T) {
 		page.Advance()
 		f.position = parseToken(page.Token())
 	}
-	assert.Equal(t, cursor{node: hashOf(feedNode(0)), stamp: 1, wasMember: true}, f.cursors[0])
+	assert.Equal(t, cursor{node: hashOf(feedNode(0)), stamp: 1, state: stateMember}, f.cursors[0])
 }

@@ -38,20 +38,6 @@ type position struct {
 	cursors []cursor // ordered by node
 }
 
-// cursor is the position in the log of one node.
-type cursor struct {
-	node       uint64 // see hashOf
-	generation uint64 // see storage.ChangePage
-	stamp      uint64 // the states of all entries up to this one have been delivered
-	names      uint64 // and so have this many names of the next entry with the prefix
-
-	wasMember bool // false while the node is joining
-	hasLeft   bool // it is no longer a member, and the rest of its log is still to be read
-	isRemote  bool // its log has never been requested, because it was outside position.region
-	isLost    bool // entries were missed since all logs were last read to their ends
-	isStalled bool // the last read of a key in the next entry did not include the node
-}
-
 func hashOf[T ~string](text T) uint64 { return ring.Digest([]byte(text)) }
 
 func (p *position) Wire(c *wire.Codec) {
@@ -66,7 +52,7 @@ func (p *position) Wire(c *wire.Codec) {
 	wire.List(c, &p.cursors, 12, func(next *cursor) {
 		c.Fixed64(&next.node)
 		c.Check(next.node > previous.node, "nodes out of order")
-		c.Bools(&next.wasMember, &next.hasLeft, &next.isRemote, &next.isLost, &next.isStalled)
+		next.wireState(c)
 		c.Uvarint(&next.generation)
 		c.Delta(&next.stamp, previous.stamp)
 		c.Uvarint(&next.names)
@@ -111,7 +97,7 @@ func (p *position) clearLosses(sets readSets) {
 	p.lostFormerMembers = 0
 	p.maxLostLogs = p.tolerableLosses(sets)
 	for i := range p.cursors {
-		p.cursors[i].isLost = false
+		p.cursors[i].clearLost()
 	}
 }
 
@@ -119,7 +105,7 @@ func (p *position) clearLosses(sets readSets) {
 // lost log still counts afterwards.
 func (p *position) dropDrainedMembers(isAtEnd map[uint64]bool) {
 	p.cursors = slices.DeleteFunc(p.cursors, func(c cursor) bool {
-		isDrained := c.hasLeft && isAtEnd[c.node]
+		isDrained := c.hasLeft() && isAtEnd[c.node]
 		if isDrained && c.isLost {
 			p.lostFormerMembers++
 		}
@@ -166,26 +152,25 @@ func (p *position) followRing(sets readSets, stamp uint64) {
 	for _, member := range layout.AllMembers() {
 		c, exists := previous[hashOf(member.ID)]
 		if !exists {
-			c = cursor{node: hashOf(member.ID), isRemote: !p.readsRegion(member.Region)}
+			c = newCursor(hashOf(member.ID), stamp, !p.readsRegion(member.Region))
 		}
-		if !exists && !c.isRemote {
-			c.stamp = stamp
-		}
-		c.wasMember = layout.IsMember(member.ID)
-		c.hasLeft = false
+		c.markInRing(layout.IsMember(member.ID))
 		p.cursors = append(p.cursors, c)
 		delete(previous, c.node)
 	}
 	for _, c := range previous {
-		if c.wasMember && !c.hasLeft {
+		if c.state == stateMember || c.state == stateRemoteMember {
 			p.departures++
 		}
 		// If a join was canceled, the other owners have had a quorum for every write.
-		if c.wasMember && !c.isRemote {
-			c.hasLeft = true
-			c.isLost = c.isLost || layout.LossAcceptedAt() > p.ringVersion // its log does not name the keys that were lost with it
-			p.cursors = append(p.cursors, c)
+		if c.state != stateMember && c.state != stateFormer {
+			continue
 		}
+		c.markFormer()
+		if layout.LossAcceptedAt() > p.ringVersion {
+			c.markLost() // its log does not name the keys that were lost with it
+		}
+		p.cursors = append(p.cursors, c)
 	}
 	slices.SortFunc(p.cursors, func(a, b cursor) int { return cmp.Compare(a.node, b.node) })
 
@@ -195,4 +180,4 @@ func (p *position) followRing(sets readSets, stamp uint64) {
 	p.revision = layout.Revision()
 }
 
-func (p *position) skips(c *cursor) bool { return c.isRemote && p.region != 0 }
+func (p *position) skips(c *cursor) bool { return c.isRemote() && p.region != 0 }

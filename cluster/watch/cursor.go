@@ -1,0 +1,104 @@
+package watch
+
+import "github.com/rondodb/rondo/internal/wire"
+
+// cursor is the position in the log of one node. Only this file changes its state and its flags.
+type cursor struct {
+	node       uint64 // see hashOf
+	generation uint64 // see storage.ChangePage
+	stamp      uint64 // the states of all entries up to this one have been delivered
+	names      uint64 // and so have this many names of the next entry with the prefix
+
+	state cursorState
+
+	// These flags are not states: a cursor that is not remote can have either or both, and keeps
+	// them when its state changes.
+	isLost    bool // entries were missed since all logs were last read to their ends
+	isStalled bool // the last read of a key in the next entry did not include the node
+}
+
+// cursorState is the relation of a cursor's node to the ring. A cursor is remote if its log has
+// never been requested, because the node was outside position.region. The table has all valid
+// states, and the state that follows each event:
+//
+//	state          the ring lists the node as:                its log is
+//	               joining        a member      neither       requested
+//	joining        -              member        (dropped)     -
+//	member         joining        -             former        -
+//	former         joining        member        -             -
+//	remoteJoining  -              remoteMember  (dropped)     joining
+//	remoteMember   remoteJoining  -             (dropped)     member
+//
+// A former cursor is dropped once its log has been read to its end, or its node no longer runs.
+type cursorState byte
+
+const (
+	stateJoining       cursorState = 0
+	stateMember        cursorState = memberBit
+	stateFormer        cursorState = memberBit | leftBit // the rest of its log is still to be read
+	stateRemoteJoining cursorState = remoteBit
+	stateRemoteMember  cursorState = remoteBit | memberBit
+)
+
+// A token has these bits for each cursor, so they must not change. A forged token can have other
+// combinations than the ones above. They are accepted, because they affect only that client's feed.
+const (
+	memberBit = 1 << iota
+	leftBit
+	remoteBit
+	lostBit
+	stalledBit
+
+	stateBits = memberBit | leftBit | remoteBit
+)
+
+// newCursor returns the cursor of a node that is new in the ring. A remote one ignores the stamp.
+func newCursor(node, stamp uint64, isRemote bool) cursor {
+	if isRemote {
+		return cursor{node: node, state: stateRemoteJoining}
+	}
+	return cursor{node: node, state: stateJoining, stamp: stamp}
+}
+
+func (c *cursor) hasLeft() bool  { return c.state&leftBit != 0 }
+func (c *cursor) isRemote() bool { return c.state&remoteBit != 0 }
+
+// markInRing records that the ring lists the node, either as a member or as joining.
+func (c *cursor) markInRing(isMember bool) {
+	switch {
+	case c.isRemote() && isMember:
+		c.state = stateRemoteMember
+	case c.isRemote():
+		c.state = stateRemoteJoining
+	case isMember:
+		c.state = stateMember
+	default:
+		c.state = stateJoining
+	}
+}
+
+func (c *cursor) markFormer()    { c.state = stateFormer }
+func (c *cursor) markRequested() { c.state &^= remoteBit }
+func (c *cursor) markLost()      { c.isLost = true }
+func (c *cursor) clearLost()     { c.isLost = false }
+func (c *cursor) markStalled()   { c.isStalled = true }
+func (c *cursor) clearStalled()  { c.isStalled = false }
+
+// wireState writes or reads the state and the flags, in one byte.
+func (c *cursor) wireState(codec *wire.Codec) {
+	if codec.Reading {
+		bits := codec.Flags(stateBits | lostBit | stalledBit)
+		c.state = cursorState(bits & stateBits)
+		c.isLost = bits&lostBit != 0
+		c.isStalled = bits&stalledBit != 0
+		return
+	}
+	bits := byte(c.state)
+	if c.isLost {
+		bits |= lostBit
+	}
+	if c.isStalled {
+		bits |= stalledBit
+	}
+	codec.Writer.Byte(bits)
+}
