@@ -85,12 +85,13 @@ func (m *logPage) answer(query logQuery) logPage {
 // tail holds the newest entries of one node's durable log, for all feeds of a topic. Feeds that have caught up
 // thus share one request, whatever their prefixes are. It is safe for concurrent use.
 type tail struct {
-	mu      sync.Mutex
-	page    logPage       // its entries are never modified
-	cost    int           // of page; see storage.ChangeCost
-	err     error         // of the last request
-	validAt time.Time     // page and err serve feeds that need nothing later
-	running chan struct{} // closed when the request in flight ends; nil if there is none
+	mu          sync.Mutex
+	page        logPage       // its entries are never modified
+	cost        int           // of page; see storage.ChangeCost
+	err         error         // of the last request
+	validAt     time.Time     // when the last refresh began; page and err serve feeds that need nothing later
+	pausedUntil time.Time     // zero unless the last request has timed out; see pauseAfterTimeout
+	running     chan struct{} // closed when the refresh in flight ends; nil if there is none
 
 	// completeAfter holds a stamp for the prefix of each feed: page has all entries with that prefix from
 	// there to page.To. It stays behind page.From while only other keys are evicted, so that a quiet feed
@@ -136,27 +137,50 @@ func (h *Hub) dropTails(t *topic) {
 // read returns the tail as of notBefore or later. The page is complete only for the prefix. If necessary, read
 // calls fetch on another goroutine.
 func (t *tail) read(ctx context.Context, prefix string, notBefore time.Time, limits tailLimits, fetch func(after uint64) (logPage, error)) (logPage, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	// A request that is already in flight may be too early, but the one after it is not.
-	for isFresh := false; !isFresh && !t.validAt.After(notBefore); {
-		if t.running == nil {
-			isFresh = true
-			t.running = make(chan struct{})
-			go t.refresh(limits, fetch)
+	for {
+		done, isNew := t.refreshIfStale(notBefore, limits, fetch)
+		if done == nil {
+			return t.snapshot(prefix)
 		}
-		running := t.running
-		t.mu.Unlock()
 		select {
-		case <-running:
+		case <-done:
 		case <-ctx.Done():
 		}
-		t.mu.Lock()
 		if ctx.Err() != nil {
 			return logPage{}, ctx.Err()
 		}
+		// A refresh that was already in flight may have begun too early, but a new one has not.
+		if isNew {
+			return t.snapshot(prefix)
+		}
+	}
+}
+
+// refreshIfStale returns nil if the tail can respond as of notBefore. Otherwise it starts a
+// refresh, unless one is in flight, and returns a channel that is closed when the refresh ends.
+func (t *tail) refreshIfStale(notBefore time.Time, limits tailLimits, fetch func(after uint64) (logPage, error)) (done <-chan struct{}, isNew bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.validAt.After(notBefore) || t.pausedUntil.After(notBefore) {
+		return nil, false
+	}
+	if t.running != nil {
+		return t.running, false
 	}
 
+	after := t.page.To
+	if t.page.More { // the tail is new, or has fallen behind
+		after = endOfLog
+	}
+	t.running = make(chan struct{})
+	go t.refresh(after, limits, fetch)
+	return t.running, true
+}
+
+// snapshot starts tracking a prefix, and returns its page and the error of the last request.
+func (t *tail) snapshot(prefix string) (logPage, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if _, isTracked := t.completeAfter[prefix]; !isTracked {
 		t.completeAfter[prefix] = t.page.From
 	}
@@ -175,44 +199,43 @@ func (t *tail) forget(prefix string) {
 	delete(t.completeAfter, prefix)
 }
 
-// refresh reads the log to its end, or leaves page.More set if that exceeds the limits.
-func (t *tail) refresh(limits tailLimits, fetch func(after uint64) (logPage, error)) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// refresh reads the log from a stamp to its end, or leaves page.More set if that exceeds limits.
+func (t *tail) refresh(after uint64, limits tailLimits, fetch func(after uint64) (logPage, error)) {
 	startedAt := time.Now()
-	var err error
 	for requests := 1; ; requests++ {
-		err = t.extend(fetch)
+		page, err := fetch(after)
+
+		t.mu.Lock()
+		if err == nil {
+			t.extend(after, page)
+		}
 		t.evict(limits.keptBytes)
 		mayContinue := len(t.completeAfter) > 0 && requests < limits.requests && time.Since(startedAt) < maxCatchUp
 		if err != nil || !t.page.More || !mayContinue {
-			break
+			t.endRefresh(startedAt, err)
+			t.mu.Unlock()
+			return
 		}
 		t.page.More = false // as of validAt, for the feeds that do not wait
+		after = t.page.To
+		t.mu.Unlock()
 	}
+}
 
+// endRefresh records the result of a refresh, and wakes the waiting feeds. The caller holds mu.
+func (t *tail) endRefresh(startedAt time.Time, err error) {
 	close(t.running)
 	t.running = nil
 	t.validAt = startedAt
 	t.err = err
+	t.pausedUntil = time.Time{}
 	if errors.Is(err, context.DeadlineExceeded) {
-		t.validAt = time.Now().Add(pauseAfterTimeout)
+		t.pausedUntil = time.Now().Add(pauseAfterTimeout)
 	}
 }
 
-// extend appends the next page of the log. The caller holds mu, which is released during the request.
-func (t *tail) extend(fetch func(after uint64) (logPage, error)) error {
-	after := t.page.To
-	if t.page.More { // the tail is new, or has fallen behind
-		after = endOfLog
-	}
-	t.mu.Unlock()
-	page, err := fetch(after)
-	t.mu.Lock()
-	if err != nil {
-		return err
-	}
-
+// extend appends the page that was requested after a stamp. The caller holds mu.
+func (t *tail) extend(after uint64, page logPage) {
 	if page.From != after || page.Generation != t.page.Generation {
 		clear(t.completeAfter) // the gap may have had any key
 		t.prefixLengths = nil
@@ -225,7 +248,6 @@ func (t *tail) extend(fetch func(after uint64) (logPage, error)) error {
 	page.From = t.page.From
 	page.Changes = append(t.page.Changes, page.Changes...)
 	t.page = page
-	return nil
 }
 
 // evict drops the oldest entries beyond maxBytes. The caller holds mu.
