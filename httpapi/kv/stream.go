@@ -185,29 +185,65 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 		return false // too many streams are far behind
 	}
 
+	return sendInBatches(ctx, s, keyQueue[string]{
+		peek: func(limit int) []string { return keys[:min(limit, len(keys))] },
+		send: func(batch []string, window *budget.Window) (int, error) {
+			// Unlike in a feed, only whole batches fail here: sendKeys requeues single keys itself.
+			postponed, err := s.sendKeys(ctx, batch, window)
+			if err != nil {
+				return len(batch), err
+			}
+			keys = append(keys[len(batch):], postponed...)
+			return 0, nil
+		},
+		skip: func(key string) {
+			keys = keys[1:]
+			s.pending = append(s.pending, key)
+		},
+	})
+}
+
+// keyQueue holds the keys for sendInBatches.
+type keyQueue[K any] struct {
+	// peek returns up to limit keys from the front.
+	peek func(limit int) []K
+
+	// send reads and sends the keys from peek, and reports their sizes to window. It returns how
+	// many have failed and are still at the front, and one of their errors.
+	send func(keys []K, window *budget.Window) (failed int, err error)
+
+	// skip removes the first key, which cannot be read now. The stream tries it again later.
+	skip func(key K)
+}
+
+// sendInBatches empties a queue. After a failure in a batch, it reads some keys one by one, because
+// the batch may have been too large, and a node that refuses batches may still read single keys. It
+// returns false if the stream must end.
+func sendInBatches[K any](ctx context.Context, s *watchStream, queue keyQueue[K]) bool {
 	var window budget.Window
 	singles := 0 // how many of the next keys to read one by one
-	for len(keys) > 0 {
-		count := min(len(keys), window.Next(watchBatchBytes, api.MaxBatch))
+	for {
+		limit := window.Next(watchBatchBytes, api.MaxBatch)
 		if singles > 0 {
 			singles--
-			count = 1
+			limit = 1
 		}
-		postponed, err := s.sendKeys(ctx, keys[:count], &window)
+		keys := queue.peek(limit)
+		if len(keys) == 0 {
+			return true
+		}
+
+		failed, err := queue.send(keys, &window)
 		if isInvalidRead(err) || s.call.Response.IsBroken() || ctx.Err() != nil {
 			return false
 		}
-		if err != nil && count > 1 {
-			singles = min(count, maxSinglesAfterRefusal) // a node that refuses batches may still read single keys
-			continue
-		}
-		if err != nil {
-			s.pending = append(s.pending, keys[0])
+		if len(keys) > 1 {
+			singles = min(failed, maxSinglesAfterRefusal)
+		} else if failed > 0 {
+			queue.skip(keys[0])
 			s.readErr = err
 		}
-		keys = append(keys[count:], postponed...)
 	}
-	return true
 }
 
 // sendKeys reads keys in one batch, sends those that it could read, and reports their sizes to window. It
