@@ -2,12 +2,12 @@ package watch
 
 import "github.com/rondodb/rondo/internal/wire"
 
-// cursor is the position in the log of one node. Only this file changes its state and its flags.
+// cursor is the position in the log of one node.
 type cursor struct {
 	node       uint64 // see hashOf
 	generation uint64 // see storage.ChangePage
-	stamp      uint64 // the states of all entries up to this one have been delivered
-	names      uint64 // and so have this many names of the next entry with the prefix
+	stamp      uint64 // all entries up to this stamp have been delivered
+	names      uint64 // how many keys with the prefix have been delivered from the next entry
 
 	state cursorState
 
@@ -17,19 +17,20 @@ type cursor struct {
 	isStalled bool // the last read of a key in the next entry did not include the node
 }
 
-// cursorState is the relation of a cursor's node to the ring. A cursor is remote if its log has
-// never been requested, because the node was outside position.region. The table has all valid
-// states, and the state that follows each event:
+// cursorState is the relation of a cursor's node to the ring. A cursor is remote until the feed
+// includes its log, which it does not while the node is outside position.region. The table has all
+// valid states, and the state that follows each event ("-" means unchanged):
 //
 //	state          the ring lists the node as:                its log is
-//	               joining        a member      neither       requested
+//	               joining        a member      neither       included
 //	joining        -              member        (dropped)     -
 //	member         joining        -             former        -
 //	former         joining        member        -             -
 //	remoteJoining  -              remoteMember  (dropped)     joining
 //	remoteMember   remoteJoining  -             (dropped)     member
 //
-// A former cursor is dropped once its log has been read to its end, or its node no longer runs.
+// A former cursor is dropped once its log has been read to its end, or when gossip no longer sees
+// its node. In that case the log counts as lost. A reset replaces all cursors.
 type cursorState byte
 
 const (
@@ -63,6 +64,14 @@ func newCursor(node, stamp uint64, isRemote bool) cursor {
 func (c *cursor) hasLeft() bool  { return c.state&leftBit != 0 }
 func (c *cursor) isRemote() bool { return c.state&remoteBit != 0 }
 
+// isMember reports whether the last ring that the feed has seen lists the node as a member.
+func (c *cursor) isMember() bool { return c.state == stateMember || c.state == stateRemoteMember }
+
+// mustDrain reports whether the feed must read the rest of the log if the node is not in the ring.
+// It need not after a canceled join, because the other owners have had a quorum for every write, nor
+// if it has never included the log.
+func (c *cursor) mustDrain() bool { return c.state == stateMember || c.state == stateFormer }
+
 // markInRing records that the ring lists the node, either as a member or as joining.
 func (c *cursor) markInRing(isMember bool) {
 	switch {
@@ -77,12 +86,12 @@ func (c *cursor) markInRing(isMember bool) {
 	}
 }
 
-func (c *cursor) markFormer()    { c.state = stateFormer }
-func (c *cursor) markRequested() { c.state &^= remoteBit }
-func (c *cursor) markLost()      { c.isLost = true }
-func (c *cursor) clearLost()     { c.isLost = false }
-func (c *cursor) markStalled()   { c.isStalled = true }
-func (c *cursor) clearStalled()  { c.isStalled = false }
+func (c *cursor) markFormer()   { c.state = stateFormer }
+func (c *cursor) markIncluded() { c.state &^= remoteBit }
+func (c *cursor) markLost()     { c.isLost = true }
+func (c *cursor) clearLost()    { c.isLost = false }
+func (c *cursor) markStalled()  { c.isStalled = true }
+func (c *cursor) clearStalled() { c.isStalled = false }
 
 // wireState writes or reads the state and the flags, in one byte.
 func (c *cursor) wireState(codec *wire.Codec) {

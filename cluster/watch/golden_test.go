@@ -10,6 +10,7 @@ import (
 
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
+	// To cover every bit, the cursors also have combinations that no feed produces.
 	resume := position{cluster: 11, subject: 1, logID: 2, region: 3, visited: []uint64{10}, epoch: 4, ringVersion: 5, revision: 6, departures: 7, lostFormerMembers: 8, maxLostLogs: 9, cursors: []cursor{
 		{node: 1, generation: 2, stamp: 3, names: 4, state: stateRemoteMember, isStalled: true},
 		{node: 4, stamp: 1, state: leftBit | remoteBit},

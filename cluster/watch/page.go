@@ -40,21 +40,13 @@ type nodePage struct {
 	logPage
 	node      ring.NodeID
 	cursor    *cursor
-	lacksData bool // it is lost, and its node has not recovered yet
+	lacksData bool // the log has a gap, and its node is still recovering
 }
 
 // newPage counts the lost logs, and collects the keys of the others.
 func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 	p := &Page{feed: f, sets: sets, logs: map[ring.NodeID]*nodePage{}, byName: map[string]*ChangedKey{}}
-	f.cursors = slices.DeleteFunc(f.cursors, func(c cursor) bool {
-		_, isLive := responses[c.node]
-		isGone := c.hasLeft() && !isLive
-		if isGone {
-			f.lostFormerMembers++
-			p.foundLoss = true
-		}
-		return isGone
-	})
+	p.dropDeadMembers(responses)
 
 	cut := uint64(endOfLog)
 	for i := range f.cursors {
@@ -64,19 +56,19 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 		}
 		log := responses[c.node]
 		if log == nil { // the cursor waits for its node
-			c.markRequested()
+			c.markIncluded()
 			p.lacksLog = true
 			continue
 		}
 		p.addLog(c, log)
-		if log.More && !c.isStalled {
+		if log.canContinue() {
 			cut = min(cut, log.To)
 		}
 	}
 
 	for _, log := range p.logs {
 		// Long logs are cut at one stamp, so that the owners' entries for a write fall into the same page.
-		if log.More && !log.cursor.isStalled {
+		if log.canContinue() {
 			log.cutAt(cut)
 		}
 		log.cursor.clearStalled()
@@ -86,10 +78,23 @@ func (f *Feed) newPage(sets readSets, responses map[uint64]*nodePage) *Page {
 	return p
 }
 
+// dropDeadMembers removes the cursors of former members that are no longer alive. Their logs are lost.
+func (p *Page) dropDeadMembers(responses map[uint64]*nodePage) {
+	p.feed.cursors = slices.DeleteFunc(p.feed.cursors, func(c cursor) bool {
+		_, isLive := responses[c.node]
+		isGone := c.hasLeft() && !isLive
+		if isGone {
+			p.feed.lostFormerMembers++
+			p.foundLoss = true
+		}
+		return isGone
+	})
+}
+
 // addLog adds a node's response, and checks that it continues where the cursor is.
 func (p *Page) addLog(c *cursor, log *nodePage) {
 	hasGap := log.From != c.stamp || log.Generation != c.generation
-	// What a remote log has lost before the consumer moved reaches the logs of its first region.
+	// A gap in a remote log is no loss: those writes also reach the logs of the consumer's first region.
 	if hasGap && !c.isRemote() {
 		c.markLost()
 		p.foundLoss = true
@@ -102,13 +107,16 @@ func (p *Page) addLog(c *cursor, log *nodePage) {
 		first := &log.Changes[0]
 		first.Names = first.Names[min(c.names, uint64(len(first.Names))):]
 	}
-	c.markRequested()
+	c.markIncluded()
 	c.generation = log.Generation
 	c.stamp = log.From
 	log.cursor = c
 	log.lacksData = c.isLost && log.Recovering
 	p.logs[log.node] = log
 }
+
+// canContinue reports whether the log has further entries, and is not stalled before them.
+func (l *nodePage) canContinue() bool { return l.More && !l.cursor.isStalled }
 
 func (l *nodePage) cutAt(stamp uint64) {
 	l.To = max(l.From, stamp)
@@ -132,7 +140,8 @@ func (p *Page) addKeys(log *nodePage) {
 	}
 }
 
-// NextKeys returns up to limit of the oldest keys that are still to be read.
+// NextKeys returns up to limit of the oldest keys that are still to be read. It also discards
+// finished keys, and removes stalled nodes from Reporters.
 func (p *Page) NextKeys(limit int) (keys []*ChangedKey) {
 	for _, key := range p.keys {
 		key.Reporters = slices.DeleteFunc(key.Reporters, func(node ring.NodeID) bool { return p.logs[node].cursor.isStalled })
@@ -205,7 +214,7 @@ func (p *Page) Finish() (token string, progress Progress) {
 	p.Advance()
 	summary := p.summarize() // first, because dropping cursors invalidates nodePage.cursor
 	p.feed.dropDrainedMembers(summary.isAtEnd)
-	if p.makesUpForLosses(summary) {
+	if p.canClearLosses(summary) {
 		p.feed.clearLosses(p.sets)
 	}
 	return p.Token(), p.progress(summary)
@@ -225,14 +234,14 @@ func (p *Page) summarize() pageSummary {
 		isAtEnd := !log.More && !log.cursor.isStalled
 		summary.isAtEnd[log.cursor.node] = isAtEnd
 		summary.isComplete = summary.isComplete && isAtEnd
-		summary.hasMore = summary.hasMore || (log.More && !log.cursor.isStalled)
+		summary.hasMore = summary.hasMore || log.canContinue()
 		summary.isRecovering = summary.isRecovering || log.Recovering
 	}
 	return summary
 }
 
-// makesUpForLosses reports whether the other logs have delivered all that the lost ones had.
-func (p *Page) makesUpForLosses(summary pageSummary) bool {
+// canClearLosses reports whether the other logs have delivered all that the lost ones had.
+func (p *Page) canClearLosses(summary pageSummary) bool {
 	isSettled := p.sets.layout.Phase() == ring.Stable && !summary.isRecovering
 	return isSettled && summary.isComplete && !p.foundLoss
 }
@@ -254,8 +263,8 @@ func (p *Page) progress(summary pageSummary) Progress {
 	return CaughtUp
 }
 
-// needsFormerMember reports whether a write may be only in logs that are lost or unread, one of which is that of
-// a former member. Its partitions are no longer known.
+// needsFormerMember reports whether a write may exist only in lost or unread logs, including that of
+// a former member. Coverage cannot be checked then, because that member's partitions are unknown.
 func (p *position) needsFormerMember(isAtEnd map[uint64]bool) bool {
 	missing := p.lostFormerMembers
 	for _, c := range p.cursors {

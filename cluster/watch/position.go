@@ -159,11 +159,10 @@ func (p *position) followRing(sets readSets, stamp uint64) {
 		delete(previous, c.node)
 	}
 	for _, c := range previous {
-		if c.state == stateMember || c.state == stateRemoteMember {
+		if c.isMember() {
 			p.departures++
 		}
-		// If a join was canceled, the other owners have had a quorum for every write.
-		if c.state != stateMember && c.state != stateFormer {
+		if !c.mustDrain() {
 			continue
 		}
 		c.markFormer()
@@ -180,4 +179,5 @@ func (p *position) followRing(sets readSets, stamp uint64) {
 	p.revision = layout.Revision()
 }
 
+// skips reports whether the feed leaves out a log, because it reads only one region.
 func (p *position) skips(c *cursor) bool { return c.isRemote() && p.region != 0 }

@@ -89,7 +89,7 @@ type tail struct {
 	page        logPage       // its entries are never modified
 	cost        int           // of page; see storage.ChangeCost
 	err         error         // of the last request
-	validAt     time.Time     // when the last refresh began; page and err serve feeds that need nothing later
+	validAt     time.Time     // start of the last completed refresh; page and err are current as of then
 	pausedUntil time.Time     // zero unless the last request has timed out; see pauseAfterTimeout
 	running     chan struct{} // closed when the refresh in flight ends; nil if there is none
 
@@ -97,7 +97,7 @@ type tail struct {
 	// there to page.To. It stays behind page.From while only other keys are evicted, so that a quiet feed
 	// need not scan those.
 	completeAfter map[string]uint64
-	prefixLengths []int // of at least the keys of completeAfter
+	prefixLengths []int // of the keys of completeAfter, and possibly of earlier ones
 }
 
 // tailLimits bounds the memory and the work of one tail.
@@ -216,7 +216,8 @@ func (t *tail) refresh(after uint64, limits tailLimits, fetch func(after uint64)
 			t.mu.Unlock()
 			return
 		}
-		t.page.More = false // as of validAt, for the feeds that do not wait
+		// Feeds that do not wait for this refresh still see a page that is complete as of validAt.
+		t.page.More = false
 		after = t.page.To
 		t.mu.Unlock()
 	}

@@ -1,6 +1,6 @@
 // Package kv implements the HTTP handlers for keys and buckets: get, put, patch, delete, batch, list,
-// watch, explain, and bucket settings. It validates requests and formats responses; the coordinator
-// decides everything about replicas.
+// watch, explain, transactions, import, export and bucket settings. It validates requests and formats
+// responses; the coordinator decides everything about replicas.
 //
 // Invariants:
 //

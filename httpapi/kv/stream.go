@@ -41,8 +41,8 @@ const (
 	// limit of quorum.ReadOptions.ForWatcher.
 	watchBatchBytes = 256 << 10
 
-	// maxSinglesAfterRefusal is how many keys a stream reads one by one before it tries another batch.
-	maxSinglesAfterRefusal = 16
+	// maxSinglesAfterFailure is how many keys a stream reads one by one before it tries another batch.
+	maxSinglesAfterFailure = 16
 )
 
 // watchStream is the response to a watch on a prefix. It consists of three kinds of lines: a key
@@ -186,9 +186,9 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	}
 
 	return sendInBatches(ctx, s, keyQueue[string]{
-		peek: func(limit int) []string { return keys[:min(limit, len(keys))] },
+		next: func(limit int) []string { return keys[:min(limit, len(keys))] },
 		send: func(batch []string, window *budget.Window) (int, error) {
-			// Unlike in a feed, only whole batches fail here: sendKeys requeues single keys itself.
+			// sendKeys requeues keys that fail individually, so an error is that of the whole batch.
 			postponed, err := s.sendKeys(ctx, batch, window)
 			if err != nil {
 				return len(batch), err
@@ -205,10 +205,10 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 
 // keyQueue holds the keys for sendInBatches.
 type keyQueue[K any] struct {
-	// peek returns up to limit keys from the front.
-	peek func(limit int) []K
+	// next returns up to limit keys from the front.
+	next func(limit int) []K
 
-	// send reads and sends the keys from peek, and reports their sizes to window. It returns how
+	// send reads and sends the keys from next, and reports their sizes to window. It returns how
 	// many have failed and are still at the front, and one of their errors.
 	send func(keys []K, window *budget.Window) (failed int, err error)
 
@@ -228,7 +228,7 @@ func sendInBatches[K any](ctx context.Context, s *watchStream, queue keyQueue[K]
 			singles--
 			limit = 1
 		}
-		keys := queue.peek(limit)
+		keys := queue.next(limit)
 		if len(keys) == 0 {
 			return true
 		}
@@ -238,7 +238,7 @@ func sendInBatches[K any](ctx context.Context, s *watchStream, queue keyQueue[K]
 			return false
 		}
 		if len(keys) > 1 {
-			singles = min(failed, maxSinglesAfterRefusal)
+			singles = min(failed, maxSinglesAfterFailure)
 		} else if failed > 0 {
 			queue.skip(keys[0])
 			s.readErr = err

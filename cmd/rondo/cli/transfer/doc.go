@@ -1,5 +1,5 @@
-// Package transfer has the flags, files and output of the commands that process many keys: import,
-// export, copy, empty, backup, restore and job. Package cluster/bulk does the work.
+// Package transfer implements the commands that process many keys: import, export, copy, empty,
+// backup, restore and job. It has their flags, files and output; package cluster/bulk does the work.
 //
 // Each command has a file of its name. The other files:
 //
