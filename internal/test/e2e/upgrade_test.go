@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -26,14 +25,11 @@ import (
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
-// firstUpgradableCommit takes the place of the previous release while no version is tagged.
+// firstUpgradableCommit takes the place of the previous release until one is tagged.
 const firstUpgradableCommit = "671a740f6f3a264d29e2eb42361c930af05bf0f3"
 
-// releaseTag matches a line with the tag of a release, and versionTag also one of a prerelease.
-var (
-	releaseTag = regexp.MustCompile(`(?m)^v\d+\.\d+\.\d+$`)
-	versionTag = regexp.MustCompile(`(?m)^v\d+\.\d+\.\d+(-.+)?$`)
-)
+// releaseTag matches a line with the tag of a release, but not of a prerelease.
+var releaseTag = regexp.MustCompile(`(?m)^v\d+\.\d+\.\d+$`)
 
 // bucketTypes has the name and the settings of one bucket of each type.
 var bucketTypes = map[string]client.BucketConfig{
@@ -114,23 +110,26 @@ func acceptsKeepChanges(t *testing.T, p *process) bool {
 	return status == http.StatusOK
 }
 
-// previousRevision returns the latest release before HEAD. Without one, it returns the latest tagged
-// version, which may be a prerelease or HEAD itself, so that no commit before the first tag is needed.
+// previousRevision returns the latest release before HEAD. Without one, it returns the development
+// build from which the first release must upgrade. Once a version is tagged, the history need not
+// contain that commit: HEAD then takes its place, which tests only the procedure.
 func previousRevision(t *testing.T) string {
 	t.Helper()
 	isShallow, err := exec.Command("git", "rev-parse", "--is-shallow-repository").CombinedOutput()
 	if err != nil || strings.TrimSpace(string(isShallow)) != "false" {
 		effort.Missing(t, `needs a Git clone with its history, which "git fetch --unshallow --tags" adds to a shallow one`)
 	}
-	tags := func(options ...string) string {
-		list := []string{"-c", "versionsort.suffix=-", "tag", "--merged", "HEAD", "--sort=-version:refname"}
-		return runIn(t, sourceTree, "git", append(list, options...)...)
+	earlierTags := runIn(t, sourceTree, "git", "tag", "--merged", "HEAD", "--no-contains", "HEAD", "--sort=-version:refname")
+	if release := releaseTag.FindString(earlierTags); release != "" {
+		return release
 	}
-	revision := cmp.Or(releaseTag.FindString(tags("--no-contains", "HEAD")), versionTag.FindString(tags()), firstUpgradableCommit)
-	if exec.Command("git", "cat-file", "-e", revision).Run() != nil {
-		effort.Missing(t, fmt.Sprintf(`needs a tagged version, which "git fetch --tags" may add, or commit %s`, revision))
+	if exec.Command("git", "cat-file", "-e", firstUpgradableCommit).Run() == nil {
+		return firstUpgradableCommit
 	}
-	return revision
+	if runIn(t, sourceTree, "git", "tag", "--merged", "HEAD", "--list", "v*") == "" {
+		effort.Missing(t, `needs a tagged version, which "git fetch --tags" may add, or commit `+firstUpgradableCommit)
+	}
+	return "HEAD"
 }
 
 // buildPreviousRelease returns the path of the program to upgrade from.
