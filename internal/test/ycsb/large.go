@@ -29,9 +29,9 @@ const (
 	settleAfterResume = 2 * time.Second
 )
 
-// largeSystems are the systems that run on the large data set, and in the part many-keys. Each is next
+// comparedSystems run on the large data set, and in the part many-keys. Each is next
 // to its rival, so that a single round measures the two close in time.
-var largeSystems = []string{systemRondo, systemEtcd, systemGateway, systemHTTP}
+var comparedSystems = []string{systemRondo, systemEtcd, systemGateway, systemHTTP}
 
 // largeBenchmark runs the parts that use the large data set. Loading it takes minutes, so they share
 // one cluster of each database.
@@ -203,8 +203,8 @@ func (b *largeBenchmark) runClosedLoop(ctx context.Context, id runID, w workload
 func (b *largeBenchmark) runRounds(ctx context.Context, p *part[throughputRun], duration time.Duration, workloads ...workload) error {
 	p.Setting.Rounds = b.opts.largeRounds
 	for number := range b.opts.largeRounds {
-		for i := range largeSystems {
-			id := runID{System: largeSystems[(number+i)%len(largeSystems)], Round: number + 1}
+		for i := range comparedSystems {
+			id := runID{System: comparedSystems[(number+i)%len(comparedSystems)], Round: number + 1}
 			for _, w := range workloads {
 				run, err := b.runClosedLoop(ctx, id, w, duration)
 				if err != nil {

@@ -48,8 +48,8 @@ func measureManyKeys(ctx context.Context, opts options, s setting) (results, err
 	opts.threads = batchThreads
 	measured := results{ManyKeys: &part[throughputRun]{Setting: s}}
 	for number := range opts.rounds {
-		for i := range largeSystems {
-			id := runID{System: largeSystems[(number+i)%len(largeSystems)], Round: number + 1}
+		for i := range comparedSystems {
+			id := runID{System: comparedSystems[(number+i)%len(comparedSystems)], Round: number + 1}
 			r := manyKeysRound{round: round{runID: id, opts: opts, results: measured}, records: records}
 			if err := r.run(ctx); err != nil {
 				return results{}, fmt.Errorf("round %d of %s: %w", r.Round, r.System, err)
@@ -80,7 +80,7 @@ type manyKeysRound struct {
 	records []record
 }
 
-// run starts a new cluster for each kind of bucket that Rondo needs. etcd is treated alike.
+// run starts a new cluster for each kind of bucket that Rondo needs. etcd gets new ones too.
 func (r manyKeysRound) run(ctx context.Context) error {
 	err := withCluster(ctx, r.opts, r.System, hashedKeys, func(c cluster) error {
 		if err := r.measureBulkLoad(ctx, c); err != nil {
@@ -161,7 +161,8 @@ func (r manyKeysRound) readRandomBatch(ctx context.Context, b binding) error {
 	return checkValues(values, readBatchSize)
 }
 
-// measureTransactions writes the records in turn, so that concurrent transactions do not conflict.
+// measureTransactions writes the records in turn to an empty cluster, so that concurrent
+// transactions do not conflict.
 func (r manyKeysRound) measureTransactions(ctx context.Context, c cluster) error {
 	transactions := slices.Collect(slices.Chunk(r.records, txnRecords))
 	var sent atomic.Int64
@@ -194,7 +195,7 @@ func (r manyKeysRound) measureScans(ctx context.Context, c cluster) error {
 //
 // A scan of YCSB has a start and a count, but no end. etcd counts all keys of a range, whatever the
 // limit, so it would spend most of its time on keys that nobody has asked for. The scanner therefore
-// ends the range where count of the loaded keys are certain to be in it, which changes no result.
+// ends the range after count loaded keys, which does not change the result.
 type scanner struct {
 	binding
 	loaded []string // sorted

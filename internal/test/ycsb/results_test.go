@@ -144,17 +144,17 @@ func sustainedRuns() *part[sustainedRun] {
 }
 
 func TestSustainedTable(t *testing.T) {
-	checkContains(t, sustainedTable(sustainedRuns().Runs), "| Rondo / etcd | 5.00 | 4.00 | 3.00 | 2.00 | 1.00 | **3.00** | | | |\n")
+	checkContains(t, sustainedTable(sustainedRuns().Runs), "| Rondo | 80 | 500 |", "| Rondo / etcd | | 5.00 | 4.00 | 3.00 | 2.00 | 1.00 | **3.00** | | | |\n")
 }
 
 func TestSummaryNamesTheWinners(t *testing.T) {
 	summary := results{ManyKeys: manyKeysRuns(), Sustained: sustainedRuns()}.summaryTable()
 	assert.Equal(t, `| Measurement | Rondo | etcd | Winner | Winner over plain HTTP |
 | --- | --- | --- | --- | --- |
-| [Sustained reads and updates](#sustained-throughput) (ops/s) | 300 | 100 | Rondo, 3.00× | – |
-| [Bulk load of the large data set](#sustained-throughput) (s) | 80 | 40 | **etcd, 2.00×** | – |
+| [Sustained reads and updates, large data set](#sustained-throughput) (ops/s) | 300 | 100 | Rondo, 3.00× | – |
+| [Bulk load, large data set](#sustained-throughput) (s) | 80 | 40 | **etcd, 2.00×** | – |
 | [Transactions](#requests-on-many-keys) (requests/s) | 999 | 2,000 | **etcd, 2.01×** | Rondo, 1.50× |
-| [Memory of a node](#sustained-throughput) (MiB) | 1,000 | 250 | **etcd, 4.00×** | – |
+| [Memory of a node, large data set](#sustained-throughput) (MiB) | 1,000 | 250 | **etcd, 4.00×** | – |
 `, summary)
 }
 

@@ -40,28 +40,30 @@ func (r results) comparisons() []comparison {
 		rows = append(rows, comparison{title: title, ours: ours, theirs: theirs, advantage: theirs / ours})
 	}
 
-	addRate("[Reads](#throughput-with-more-data) (ops/s)", r.Large, systemRondo, workloadC)
-	addRate("[Reads and updates](#throughput-with-more-data) (ops/s)", r.Large, systemRondo, workloadA)
+	addRate("[Reads, large data set](#throughput-with-more-data) (ops/s)", r.Large, systemRondo, workloadC)
+	addRate("[Reads and updates, large data set](#throughput-with-more-data) (ops/s)", r.Large, systemRondo, workloadA)
+	addRate("[Reads and updates](#throughput) (ops/s)", r.Throughput, systemRondo, workloadA)
 	addRate("[Linearizable reads and updates](#throughput) (ops/s)", r.Throughput, systemLinearizable, workloadA)
 	addRate("[Linearizable inserts](#throughput) (ops/s)", r.Throughput, systemLinearizable, workloadLoad)
 	addRate("[Range reads](#requests-on-many-keys) (requests/s)", r.ManyKeys, systemRondo, workloadE)
 	addRate("[Batched reads](#requests-on-many-keys) (requests/s)", r.ManyKeys, systemRondo, workloadBatchedRead)
 	addRate("[Bulk load](#requests-on-many-keys) (requests/s)", r.ManyKeys, systemRondo, workloadBulkLoad)
 	addRate("[Transactions](#requests-on-many-keys) (requests/s)", r.ManyKeys, systemRondo, workloadTxn)
+	// These two parts have one run of Rondo, followed by one of etcd.
 	if r.Sustained != nil {
 		ours := r.Sustained.Runs[0]
 		theirs := r.Sustained.Runs[1]
 		rows = append(rows, comparison{
-			title:     "[Sustained reads and updates](#sustained-throughput) (ops/s)",
+			title:     "[Sustained reads and updates, large data set](#sustained-throughput) (ops/s)",
 			ours:      ours.OpsPerSecond,
 			theirs:    theirs.OpsPerSecond,
 			advantage: ours.OpsPerSecond / theirs.OpsPerSecond,
 		})
-		addCost("[Bulk load of the large data set](#sustained-throughput) (s)", ours.LoadSeconds, theirs.LoadSeconds)
-		addCost("[Memory of a node](#sustained-throughput) (MiB)", float64(ours.ResidentMiB), float64(theirs.ResidentMiB))
+		addCost("[Bulk load, large data set](#sustained-throughput) (s)", ours.LoadSeconds, theirs.LoadSeconds)
+		addCost("[Memory of a node, large data set](#sustained-throughput) (MiB)", float64(ours.ResidentMiB), float64(theirs.ResidentMiB))
 	}
 	if r.Tail != nil {
-		addCost("[p99 latency](#tail-latency) (ms)", r.Tail.Runs[0].P99Millis, r.Tail.Runs[1].P99Millis)
+		addCost("[p99 latency at half of etcd's rate, large data set](#tail-latency) (ms)", r.Tail.Runs[0].P99Millis, r.Tail.Runs[1].P99Millis)
 	}
 	if r.Distance != nil {
 		millis := slices.Max(roundTripsMillis)

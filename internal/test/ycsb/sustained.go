@@ -58,13 +58,13 @@ func ratesByInterval(samples []sample, interval time.Duration, count int) []floa
 
 // sustainedTable expects a run of Rondo, followed by one of etcd.
 func sustainedTable(runs []sustainedRun) string {
-	headings := []string{"System"}
+	headings := []string{"System", "Bulk load (s)"}
 	for i := range sustainedIntervals {
-		headings = append(headings, fmt.Sprintf("Fifth %d (ops/s)", i+1))
+		headings = append(headings, fmt.Sprintf("Interval %d (ops/s)", i+1))
 	}
 	t := newTable(append(headings, "Whole run (ops/s)", "Compactions", "Memory (MiB)", "Failed")...)
 	for _, r := range runs {
-		row := []string{systemTitles[r.System]}
+		row := []string{systemTitles[r.System], formatCount(r.LoadSeconds)}
 		for _, rate := range r.ByInterval {
 			row = append(row, formatCount(rate))
 		}
@@ -74,7 +74,7 @@ func sustainedTable(runs []sustainedRun) string {
 
 	ours := runs[0]
 	theirs := runs[1]
-	row := []string{"Rondo / etcd"}
+	row := []string{"Rondo / etcd", ""}
 	for i, rate := range ours.ByInterval {
 		row = append(row, formatRatio(rate/theirs.ByInterval[i]))
 	}

@@ -45,7 +45,7 @@ func (r results) sections() []section {
 		sections = append(sections, section{partKill, killTable(r.Kill.Runs) + "\n" + r.Kill.Setting.sentence()})
 	}
 	if r.ManyKeys != nil {
-		sections = append(sections, section{partManyKeys, manyKeysTable(r.ManyKeys.Runs) + "\n" + r.ManyKeys.Setting.sentenceWithDuration()})
+		sections = append(sections, section{partManyKeys, manyKeysTable(r.ManyKeys.Runs) + "\n" + r.ManyKeys.Setting.sentenceWithDuration() + "The bulk load is timed as a whole.\n"})
 	}
 	if r.Distance != nil {
 		sections = append(sections, section{partDistance, distanceSection(r.Distance)})
