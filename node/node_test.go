@@ -170,7 +170,7 @@ func TestBucketSettings(t *testing.T) {
 		return poll.Expect(c.settled("logs"), "the nodes differ; n1 has %s", c.bucket("n1", "logs"))
 	})
 	c.stop("n2")
-	status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"siblings"}`)
+	status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"lww","ttl":"1h"}`)
 	require.Equal(t, 200, status, "PUT bucket with one node away: %s", b)
 	c.start("n2")
 	c.awaitReady()
@@ -179,7 +179,7 @@ func TestBucketSettings(t *testing.T) {
 			return errors.New("the nodes have different settings")
 		}
 		settings := c.bucket("n2", "logs")
-		return poll.Expect(strings.Contains(settings, "siblings"), "n2 has %s", settings)
+		return poll.Expect(strings.Contains(settings, `"ttl":"1h"`), "n2 has %s", settings)
 	})
 }
 

@@ -41,7 +41,7 @@ func TestBucketsSpread(t *testing.T) {
 		}
 		away := c.nodes[c.ids[2]]
 		c.set(func() { c.down[away.id], c.dead[away.id] = true, true })
-		later := request.Bucket{N: 5, R: 3, W: 3, DW: request.None}
+		later := request.Bucket{N: 5, R: 3, W: 3, DW: request.None, LWW: true}
 		require.NoError(t, node.buckets.Set(t.Context(), "b", later))
 		c.set(func() { c.down[away.id], c.dead[away.id] = false, false })
 		c.gossip()
