@@ -60,6 +60,46 @@ func TestBucketPatchRules(t *testing.T) {
 	})
 }
 
+// A member that returns receives its hints before the settings. Under lww, it would discard siblings.
+func TestChangeToSiblingsNeedsEveryMember(t *testing.T) {
+	for name, test := range map[string]struct{ fault, recovery, method, body string }{
+		"patch after a crash":      {"crash n3", "start n3", http.MethodPatch, `{"resolve":"siblings"}`},
+		"reset during a partition": {"split n1 n2 / n3", "heal", http.MethodPut, `{}`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
+				a.do(test.fault, "wait 40s")
+				refusal := a.call("n1", test.method, "buckets/b", test.body)
+				require.Equal(t, "503 quorum_unavailable not_applied", refusal.summary())
+				assert.Contains(t, refusal.Detail, "bring back or remove n3")
+				assert.Contains(t, a.ok("n1", http.MethodPatch, "buckets/b", `{"ttl":"1h"}`).Body, `"resolve":"lww"`)
+				a.ok("n1", http.MethodPut, "kv/b/other", "1")
+
+				a.do(test.recovery, "reconnected")
+				a.ok("n1", test.method, "buckets/b", test.body)
+				a.do(test.fault, "wait 40s")
+				a.ok("n1", http.MethodPut, "kv/b/k", "1", "Rondo-Context", "none")
+				a.ok("n2", http.MethodPut, "kv/b/k", "2", "Rondo-Context", "none")
+				a.do(test.recovery, "wait 1m")
+				assert.Len(t, a.ok("n3", http.MethodGet, "kv/b/k?r=all", "").Values, 2)
+			})
+		})
+	}
+}
+
+func TestMemberMayMissChangeToLastWriteWins(t *testing.T) {
+	withBucket(t, `{}`, func(t *testing.T, a *apiTest) {
+		a.do("crash n3")
+		a.ok("n1", http.MethodPatch, "buckets/b", `{"resolve":"lww"}`)
+		a.ok("n1", http.MethodPut, "kv/b/k", "1", "Rondo-Context", "none")
+		a.ok("n2", http.MethodPut, "kv/b/k", "2", "Rondo-Context", "none")
+		a.do("start n3", "wait 1m")
+		response := a.ok("n3", http.MethodGet, "kv/b/k?r=all", "")
+		assert.Len(t, response.Values, 1)
+		assert.Equal(t, "2", response.value())
+	})
+}
+
 // settingsEvents returns the texts of the events about changed settings, newest first.
 func (a *apiTest) settingsEvents() (texts []string) {
 	var history api.Events
