@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/ring"
 )
 
 func TestConcurrentBucketPatchesAllApply(t *testing.T) {
@@ -85,6 +86,35 @@ func TestChangeToSiblingsNeedsEveryMember(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A node whose snapshot is from before the change starts with lww, and must not merge its hints under it.
+func TestSnapshotFromBeforeChangeToSiblingsLosesNothing(t *testing.T) {
+	for name, change := range map[string]string{
+		"in one step":  `{"resolve":"siblings"}`,
+		"in two steps": `{"resolve":"siblings","group":"/"}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
+				a.do("snapshot n3")
+				a.ok("n1", http.MethodPatch, "buckets/b", change)
+				a.do("wait 2s", "restore n3 for 30s", "wait 5s")
+				a.ok("n1", http.MethodPut, "kv/b/k", "1", "Rondo-Context", "none")
+				a.ok("n2", http.MethodPut, "kv/b/k", "2", "Rondo-Context", "none")
+				a.do("wait 90s")
+				assert.Len(t, a.ok("n3", http.MethodGet, "kv/b/k?r=all", "").Values, 2)
+			})
+		})
+	}
+}
+
+// A member can be cut off between the two phases. It refuses objects of a generation that it does not know.
+func TestNewStorageSettingsThatEndLastWriteWinsStartAGeneration(t *testing.T) {
+	withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPatch, "buckets/b", `{"resolve":"siblings","group":"/"}`)
+		id, _ := a.s.hosts[0].running().buckets.Resolve("b")
+		assert.Equal(t, ring.BucketID("b", 1), id)
+	})
 }
 
 func TestMemberMayMissChangeToLastWriteWins(t *testing.T) {
