@@ -57,8 +57,9 @@ const (
 	GenerationFuture
 
 	// GenerationSuperseded ended when the bucket got new storage settings without confirmation from
-	// every present or former member. It was empty on all nodes that responded. Any keys that it has
-	// may be acknowledged writes, which must be saved before they are deleted.
+	// every present or former member, or ones that ended last-write-wins. It was empty on all nodes that
+	// responded. Any keys that it has may be acknowledged writes, which must be saved before they are
+	// deleted.
 	GenerationSuperseded
 
 	// GenerationDropped ended when the bucket was dropped. Its keys are to be deleted.
