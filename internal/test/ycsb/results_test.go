@@ -154,7 +154,7 @@ func TestSummaryNamesTheWinners(t *testing.T) {
 | [Sustained reads and updates, large data set](#sustained-throughput) (ops/s) | 300 | 100 | Rondo, 3.00× | – |
 | [Bulk load, large data set](#sustained-throughput) (s) | 80 | 40 | **etcd, 2.00×** | – |
 | [Transactions](#requests-on-many-keys) (requests/s) | 999 | 2,000 | **etcd, 2.01×** | Rondo, 1.50× |
-| [Memory of a node, large data set](#sustained-throughput) (MiB) | 1,000 | 250 | **etcd, 4.00×** | – |
+| [Memory of a node with its default cache, large data set](#sustained-throughput) (MiB) | 1,000 | 250 | **etcd, 4.00×** | – |
 `, summary)
 }
 

@@ -60,7 +60,7 @@ func (r results) comparisons() []comparison {
 			advantage: ours.OpsPerSecond / theirs.OpsPerSecond,
 		})
 		addCost("[Bulk load, large data set](#sustained-throughput) (s)", ours.LoadSeconds, theirs.LoadSeconds)
-		addCost("[Memory of a node, large data set](#sustained-throughput) (MiB)", float64(ours.ResidentMiB), float64(theirs.ResidentMiB))
+		addCost("[Memory of a node with its default cache, large data set](#sustained-throughput) (MiB)", float64(ours.ResidentMiB), float64(theirs.ResidentMiB))
 	}
 	if r.Tail != nil {
 		addCost("[p99 latency at half of etcd's rate, large data set](#tail-latency) (ms)", r.Tail.Runs[0].P99Millis, r.Tail.Runs[1].P99Millis)
