@@ -9,7 +9,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -262,7 +265,7 @@ func (s *simulation) finalSettleTime() time.Duration {
 func (s *simulation) endChange() error {
 	limit := s.finalSettleTime()
 	for range len(s.hosts) + 1 { // at worst, the nodes join one at a time
-		if wrong := s.awaitRing(nil, limit, s.removeLostMembers); wrong != "" {
+		if wrong := s.awaitRing(nil, limit, s.actAsOperator); wrong != "" {
 			return fmt.Errorf("the ring is not settled after %v: %s", limit, wrong)
 		}
 		if s.awaitAutomaticJoin() {
@@ -322,6 +325,27 @@ func (s *simulation) notRejoining() string {
 		}
 	}
 	return ""
+}
+
+// actAsOperator does what the cluster asks of an operator before its ring can settle.
+func (s *simulation) actAsOperator() error {
+	if s.isTransferOfOnlyReplicaRefused() {
+		s.runRingCommandOnAnyNode("cancel")
+		return nil
+	}
+	return s.removeLostMembers()
+}
+
+// isTransferOfOnlyReplicaRefused reports whether a ring change waits because the only owner of a partition
+// has lost data. The command "settings" creates such buckets. With more replicas, that wait is a failure.
+func (s *simulation) isTransferOfOnlyReplicaRefused() bool {
+	for _, h := range s.up() {
+		blocker := h.running().repairer.TransferStatus().Error
+		if strings.Contains(blocker, "(n=1)") && strings.Contains(blocker, "has lost data that may have no other replica") {
+			return true
+		}
+	}
+	return false
 }
 
 // removeLostMembers acts as the operator for members that will never return.
@@ -476,4 +500,14 @@ func walk(ctx context.Context, c *client.Client) (seen map[string]bool, twice in
 			return seen, twice, nil
 		}
 	}
+}
+
+// The change waits, because the new owners would report the lost keys as never written.
+func TestOperatorCancelsChangeAfterLossOfOnlyReplica(t *testing.T) {
+	withAPI(t, []string{"cluster 4", "bucket n1 n=1", "puts n1 k 60 one"}, func(t *testing.T, a *apiTest) {
+		a.do("stop-at adopted n3 crash", "must remove n3", "wait 1s", "lose n3", "wait 1s", "start n3", "wait 40s")
+		require.True(t, a.s.isTransferOfOnlyReplicaRefused(), a.s.log.tail(40))
+		require.NoError(t, a.s.healAll())
+		a.want("settled n1 n2 n3 n4", "ring of n1 n2 n3 n4")
+	})
 }
