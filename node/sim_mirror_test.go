@@ -162,7 +162,7 @@ func newMirrorRun(s *simulation) *mirrorRun {
 	r := &mirrorRun{
 		s:      s,
 		api:    &apiTest{s: s, http: &http.Client{Transport: transport, Timeout: 2 * time.Second}},
-		oracle: &mirrorOracle{s: s, departed: map[ring.NodeID]mirrorLog{}, rejoins: map[ring.NodeID]int{}, lost: map[mirrorLog]string{}},
+		oracle: &mirrorOracle{s: s, departed: map[ring.NodeID]mirrorLog{}, rejoins: map[ring.NodeID]int{}, lost: map[mirrorLog]string{}, hasGap: map[mirrorLog]bool{}},
 	}
 	s.configureNode = r.oracle.clockObserver()
 	s.onClose = append(s.onClose, r.writers.stop, r.consumers.stop, r.oracle.sampler.stop, transport.CloseIdleConnections)
@@ -454,6 +454,7 @@ type mirrorOracle struct {
 	replicas    int // n, or the size of the smallest region so far if that is less
 	rejoins     map[ring.NodeID]int
 	lost        map[mirrorLog]string // why a node's log may count as lost
+	hasGap      map[mirrorLog]bool   // lost by a fault of its node, and not only by a departure
 	tooManyLost time.Time            // when that became a majority of the replicas
 	failedOver  time.Time
 	regionLeft  time.Time // that may reset a local consumer which has visited the region
@@ -475,8 +476,21 @@ func (o *mirrorOracle) String() string {
 func (o *mirrorOracle) loseCurrent(id ring.NodeID, why string) {
 	o.mu.Lock()
 	log := mirrorLog{id, o.rejoins[id]}
+	o.hasGap[log] = true
 	o.mu.Unlock()
 	o.lose(log, why)
+}
+
+// loseRejoined counts the log of a member that has left and rejoined. A consumer that has slept through
+// that cannot tell whether a gap in the log is from before or after, so it counts both.
+func (o *mirrorOracle) loseRejoined(log mirrorLog, name string) {
+	o.lose(log, name+" has left and rejoined")
+	o.mu.Lock()
+	hasGap := o.hasGap[log]
+	o.mu.Unlock()
+	if hasGap {
+		o.lose(mirrorLog{log.node, log.rejoins + 1}, name+" has rejoined with a gap in its log")
+	}
 }
 
 func (o *mirrorOracle) lose(log mirrorLog, why string) {
@@ -534,7 +548,7 @@ func (o *mirrorOracle) sample() {
 	for id, log := range o.departed {
 		switch name := o.s.nameOf(id); {
 		case o.layout.WillBeMember(id):
-			o.lose(log, name+" has left and rejoined")
+			o.loseRejoined(log, name)
 		case !o.first.IsMember(id), log.rejoins > 0:
 			o.lose(log, name+" has joined and left")
 		case !o.isAliveForAll(id):
