@@ -52,9 +52,12 @@ func testLinearizable(c *client) {
 	a := c.want(200, get(settings))
 	assert.Contains(c.t, string(a.Body), `"consistency":"linearizable"`)
 	for _, with := range []string{
-		`"r":1`, `"w":"all"`, `"dw":0`, `"sloppy":true`, `"resolve":"lww"`, `"resolve":"merge"`,
+		`"r":1`, `"w":"all"`, `"dw":0`, `"sloppy":true`,
 	} {
 		c.refused(put("/v1/buckets/"+fresh("bad-"), `{"consistency":"linearizable",`+with+`}`), "majority")
+	}
+	for _, with := range []string{`"resolve":"lww"`, `"resolve":"merge"`} {
+		c.refused(put("/v1/buckets/"+fresh("bad-"), `{"consistency":"linearizable",`+with+`}`), `"resolve":"siblings"`)
 	}
 	c.refused(put(settings, `{"consistency":"strong"}`), "linearizable")
 	reported := string(c.want(200, get(settings)).Body)
