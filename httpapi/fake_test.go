@@ -455,8 +455,10 @@ func (s registry) Set(_ context.Context, bucket string, b request.Bucket) error 
 	if s.f.set != nil {
 		return s.f.set(bucket, b)
 	}
-	if b.Linearizable && (b.LWW || b.Merge || b.Sloppy || b.R != request.Quorum || b.W != request.Quorum ||
-		b.DW != request.Quorum) {
+	if b.Linearizable && (b.LWW || b.Merge) {
+		return request.Reject(api.CodeInvalidArgument, `also set "resolve":"siblings"`)
+	}
+	if b.Linearizable && (b.Sloppy || b.R != request.Quorum || b.W != request.Quorum || b.DW != request.Quorum) {
 		return notAMajority
 	}
 	if b.Merge && strings.Contains(b.Index, ",") {
