@@ -97,7 +97,9 @@ func TestProgressOfACrowd(t *testing.T) {
 				r.measureControl()
 				stop := r.startClients()
 				defer stop()
-				time.Sleep(2 * r.patience())
+				// The clients start together, so they give up in waves, one patience apart. The window is as
+				// long as that, and could miss both waves if it began and ended with one.
+				time.Sleep(2*r.patience() + r.patience()/2)
 
 				before := r.countWrites()
 				r.checkThroughput("collapsed")
