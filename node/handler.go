@@ -26,7 +26,7 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 	}
 	appliesSettings := op == peer.OpCoordinate || op == peer.OpLock || op == peer.OpForwardedBatch
 	if appliesSettings && !h.awaitFormed() {
-		return nil, errSettingsUnchecked
+		return nil, message.NewRefusal("this node is starting, and may not have the current bucket settings yet")
 	}
 	if appliesSettings && h.node.NeedsUpgrade() {
 		return nil, errNeedsUpgrade

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -88,27 +89,90 @@ func TestChangeToSiblingsNeedsEveryMember(t *testing.T) {
 	}
 }
 
+// A member that is cut off during the change either makes it fail, or discards no sibling when it returns.
+func TestMemberCutOffDuringChangeToSiblingsLosesNothing(t *testing.T) {
+	const roundTrip = 10 * time.Millisecond
+	for cutAfter := roundTrip / 2; cutAfter < 9*roundTrip; cutAfter += roundTrip {
+		t.Run(cutAfter.String(), func(t *testing.T) {
+			withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
+				a.ok("n1", http.MethodPut, "kv/b/old", "1")
+				a.do("wait 5s", "slow n2 "+roundTrip.String(), "slow n3 "+roundTrip.String())
+				var cut sync.WaitGroup
+				cut.Go(func() {
+					time.Sleep(cutAfter)
+					_, err := a.s.run("split n1 n2 / n3")
+					assert.NoError(t, err)
+				})
+				change := a.call("n1", http.MethodPatch, "buckets/b", `{"resolve":"siblings"}`)
+				cut.Wait()
+				if change.Status != http.StatusOK {
+					assert.Equal(t, "503 quorum_unavailable not_applied", change.summary())
+					a.wantPage("n1", "/v1/buckets/b", `"resolve":"lww"`)
+					a.wantValue("n1", "kv/b/old", "1")
+					return
+				}
+
+				a.do("wait 40s")
+				a.ok("n1", http.MethodPut, "kv/b/k", "1", "Rondo-Context", "none")
+				a.ok("n2", http.MethodPut, "kv/b/k", "2", "Rondo-Context", "none")
+				a.do("heal", "wait 1m")
+				assert.Len(t, a.ok("n3", http.MethodGet, "kv/b/k?r=all", "").Values, 2)
+				a.wantValue("n3", "kv/b/old", "1")
+			})
+		})
+	}
+}
+
 // A node whose snapshot is from before the change starts with lww, and must not merge its hints under it.
 func TestSnapshotFromBeforeChangeToSiblingsLosesNothing(t *testing.T) {
-	for name, change := range map[string]string{
-		"in one step":  `{"resolve":"siblings"}`,
-		"in two steps": `{"resolve":"siblings","group":"/"}`,
+	restore := []string{"restore n3 for 30s", "wait 5s"}
+	for name, test := range map[string]struct {
+		change string
+		fault  []string
+	}{
+		"restored":                        {`{"resolve":"siblings"}`, restore},
+		"restored after storage settings": {`{"resolve":"siblings","group":"/"}`, restore},
+		"restored in isolation":           {`{"resolve":"siblings"}`, []string{"split n1 n2 / n3", "restore n3 for 5s", "wait 40s"}},
+		"rolled back in isolation":        {`{"resolve":"siblings"}`, []string{"split n1 n2 / n3", "rollback n3 for 5s", "wait 40s"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
 				a.do("snapshot n3")
-				a.ok("n1", http.MethodPatch, "buckets/b", change)
-				a.do("wait 2s", "restore n3 for 30s", "wait 5s")
+				a.ok("n1", http.MethodPatch, "buckets/b", test.change)
+				a.do("wait 2s")
+				a.do(test.fault...)
 				a.ok("n1", http.MethodPut, "kv/b/k", "1", "Rondo-Context", "none")
 				a.ok("n2", http.MethodPut, "kv/b/k", "2", "Rondo-Context", "none")
-				a.do("wait 90s")
+				a.do("heal", "wait 90s")
 				assert.Len(t, a.ok("n3", http.MethodGet, "kv/b/k?r=all", "").Values, 2)
 			})
 		})
 	}
 }
 
-// A member can be cut off between the two phases. It refuses objects of a generation that it does not know.
+// The stores must not stay in doubt, or they would keep every version that lost.
+func TestStoresDiscardSiblingsAfterARestartWithAMemberDown(t *testing.T) {
+	withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
+		a.do("crash n1 n2 n3", "start n1", "wait 20s", "start n2", "wait 20s")
+		for _, h := range a.s.hosts[:2] {
+			assert.True(t, h.running().storeBuckets.LastWriteWins("b"), h.name)
+		}
+	})
+}
+
+// A bucket that holds keys must not count as unused afterwards, or a ring change could leave them behind.
+func TestChangeToSiblingsKeepsGenerationAndUse(t *testing.T) {
+	withBucket(t, `{"resolve":"lww","n":2}`, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k", "1")
+		buckets := a.s.hosts[0].running().buckets
+		want := buckets.Entry("b")
+		want.Settings.LWW = false
+		a.ok("n1", http.MethodPatch, "buckets/b", `{"resolve":"siblings"}`)
+		assert.Equal(t, want, buckets.Entry("b"))
+	})
+}
+
+// A node refuses objects of a generation that it does not know.
 func TestNewStorageSettingsThatEndLastWriteWinsStartAGeneration(t *testing.T) {
 	withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
 		a.ok("n1", http.MethodPatch, "buckets/b", `{"resolve":"siblings","group":"/"}`)

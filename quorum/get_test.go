@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -407,6 +408,54 @@ func TestLastWriterWins(t *testing.T) {
 		got, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
 		require.NoError(t, err)
 		assert.Equal(t, []string{"x"}, values(got.Object))
+	})
+}
+
+// A coordinator that has missed the end of last-write-wins must not make the replicas discard siblings.
+func TestReadRepairLeavesLastWriteWinsToTheReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		owners := c.owners(key)
+		outdated := owners[3]
+		lww := request.DefaultBucket
+		lww.LWW = true
+		require.NoError(t, outdated.buckets.Set(t.Context(), "b", lww))
+		held(t, key, owners, "a", "b", "a") // the stores of this cluster keep all siblings
+
+		got, err := outdated.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+		require.NoError(t, err)
+		assert.Len(t, got.Object.Siblings, 1)
+		for _, n := range owners[:3] {
+			assert.ElementsMatch(t, []string{"a", "b"}, values(n.store.object(key)), "node %s", n.id)
+		}
+	})
+}
+
+// A write can wait for the disk during both steps of the change.
+func TestWritePlannedUnderLastWriteWinsKeepsLaterSiblings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		owner := c.owners(key)[0]
+		lww := request.DefaultBucket
+		lww.LWW = true
+		require.NoError(t, owner.buckets.Set(t.Context(), "b", lww))
+		held(t, key, []*memNode{owner}, "a")
+		owner.store.set(func() { owner.store.stuck = time.Now().Add(100 * time.Millisecond) })
+		var put sync.WaitGroup
+		put.Go(func() {
+			if _, err := owner.coordinator.Put(t.Context(), key, text("late"), WriteOptions{EmptyContext: true}); err != nil {
+				assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeQuorumUnavailable).Outcome)
+			}
+		})
+		synctest.Wait()
+
+		require.NoError(t, owner.buckets.Set(t.Context(), "b", request.DefaultBucket))
+		put.Wait()
+		assert.Contains(t, values(owner.store.object(key)), "a")
 	})
 }
 

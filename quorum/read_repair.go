@@ -175,7 +175,8 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 	}
 
 	a.options.detach()
-	encoded := vclock.AppendObject(make([]byte, 0, vclock.EncodedSize(result.Object)), result.Object)
+	// The replicas decide whether to discard siblings, because this node may have missed the end of last-write-wins.
+	encoded := vclock.AppendObject(make([]byte, 0, vclock.EncodedSize(merged)), merged)
 	e := a.writeBack(ctx, encoded)
 	if agreed {
 		a.repaired = 0 // the replicas only had to sync

@@ -114,7 +114,7 @@ var (
 	// ErrOtherGeneration refuses a request for a generation of a bucket that is not current here.
 	ErrOtherGeneration = &message.Refusal{Text: "the bucket was dropped or created: its settings are still propagating", Kind: health.Stale}
 
-	errBucketChanging = &message.Refusal{Text: "the bucket is being dropped or created", Kind: health.Stale}
+	errBucketChanging = &message.Refusal{Text: "the bucket is being dropped, created or changed", Kind: health.Stale}
 )
 
 // servedBucket returns the settings for a bucket ID, unless this node must not serve it. Checking here
