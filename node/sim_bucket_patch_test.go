@@ -150,7 +150,7 @@ func TestSnapshotFromBeforeChangeToSiblingsLosesNothing(t *testing.T) {
 	}
 }
 
-// The stores must not stay in doubt, or they would keep every version that lost.
+// One other member is enough to confirm the settings. Otherwise the stores would keep every sibling.
 func TestStoresDiscardSiblingsAfterARestartWithAMemberDown(t *testing.T) {
 	withBucket(t, `{"resolve":"lww"}`, func(t *testing.T, a *apiTest) {
 		a.do("crash n1 n2 n3", "start n1", "wait 20s", "start n2", "wait 20s")
