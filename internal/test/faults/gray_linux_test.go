@@ -233,7 +233,10 @@ func TestSaturationRaisesNoAlarm(t *testing.T) {
 				assert.Equal(t, "healthy", health.Status, "%s: %s", p.Name, health.Message)
 				assert.Empty(t, health.Impairments, p.Name)
 				assert.Empty(t, health.Down, p.Name)
-				assert.Empty(t, health.Warnings, p.Name)
+				for _, warning := range health.Warnings {
+					// This load can outrun compaction, and a warning about that is no false alarm.
+					assert.Equal(t, api.WarningWriteBacklog, warning.Code, "%s: %s", p.Name, warning.Message)
+				}
 			}
 		})
 		defer stop()
