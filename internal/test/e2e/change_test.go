@@ -26,8 +26,9 @@ import (
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
-// changeTime is the time limit for a ring change, including data transfer and cleanup.
-const changeTime = 3 * time.Minute
+// changeTime is the time limit for a ring change, including data transfer and cleanup. The
+// million keys of the nightly effort need several minutes at the lowest transfer rate.
+var changeTime = effort.PickNightly(3*time.Minute, 30*time.Minute)
 
 // newNode creates one more node for the cluster of like, without starting it. It is killed when the
 // test ends.

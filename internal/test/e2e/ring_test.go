@@ -74,8 +74,7 @@ func (c *changes) change(what string, owners []*process, do func() expected) {
 	began := time.Now()
 	e := do()
 	var ring *api.Ring
-	limit := effort.PickNightly(changeTime, 30*time.Minute) // at the lowest transfer rate, a million keys need several minutes
-	eventuallyEvery(c.t, watchGap, limit, func(ctx context.Context) (err error) {
+	eventuallyEvery(c.t, watchGap, changeTime, func(ctx context.Context) (err error) {
 		ring, err = inspect.Settled(ctx, adminAPIs(owners...), names(owners)...)
 		return err
 	})
@@ -201,7 +200,7 @@ func TestRingChangesUnderLoad(t *testing.T) {
 				return admin.ChangeRing(ctx, c, api.RingChange{Remove: []string{"n5"}}, true)
 			})
 		require.NoError(t, err)
-		n5.cli("leave", "--yes", "--timeout", "2m")
+		n5.cli("leave", "--yes", "--timeout", (changeTime - time.Minute).String()) // so that it reports what it waits for
 		return expected{plan: &planned.Plan}
 	})
 	c.awaitEmpty(n5)
