@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"io"
 	"runtime"
@@ -130,6 +131,8 @@ func FuzzDecodeMessages(f *testing.F) {
 	f.Add(appendKey(nil, ring.NewKey("bucket", "group/name").InPartition(77, 256)))
 	f.Add(encodeReadReply(message.ReadResult{Object: []byte("object"), Digest: 12345, StableTimestamp: 678}))
 	f.Add(encodeReadReply(message.ReadResult{Digest: 12345, Dirty: true}))
+	f.Add(encodeReadReply(message.ReadResult{Size: 1 << 20}))
+	f.Add(append(bytes.Repeat([]byte{0x30}, readReplyHead-1), sizeOnlyReply))
 	f.Add(appendWireError(nil, wireError{outcome: 4, notApplied: true, newerRing: 3, text: "old layout"}))
 	f.Add(appendHello(nil, hello{
 		versions: versionRange{1, 2}, cluster: "c", from: idA, to: idB, identity: "i",
@@ -145,9 +148,7 @@ func FuzzDecodeMessages(f *testing.F) {
 			}
 		}
 		if result, err := parseReadReply(b); err == nil {
-			if again := encodeReadReply(result); !bytes.Equal(again, b) {
-				t.Errorf("read reply: got %x, want %x", again, b)
-			}
+			checkParsedReadReply(t, b, result)
 		}
 		if fault, err := parseWireError(b); err == nil {
 			if again := appendWireError(nil, fault); !bytes.Equal(again, b) {
@@ -160,6 +161,19 @@ func FuzzDecodeMessages(f *testing.F) {
 			assert.Equal(t, h, again, "hello")
 		}
 	})
+}
+
+// checkParsedReadReply compares a result with the bytes that it was parsed from.
+func checkParsedReadReply(t *testing.T, b []byte, result message.ReadResult) {
+	if result.Size == 0 {
+		assert.Equal(t, b, encodeReadReply(result), "read reply")
+		return
+	}
+
+	// A reply with only a size need not encode to the same bytes: its other fields are ignored, and its
+	// size is capped.
+	want := message.ReadResult{Size: int(min(binary.BigEndian.Uint64(b), MaxFrame))}
+	assert.Equal(t, want, result, "read reply with only a size")
 }
 
 func TestNegotiate(t *testing.T) {
