@@ -47,6 +47,7 @@ var bucketSettings = map[string]string{
 	"remote":    `{"n":1,"index":["t"]}`,
 	"sloppy":    `{"n":2,"sloppy":true}`,
 	"grouped":   `{"group":"/"}`,
+	"lww":       `{"resolve":"lww"}`,
 	"merged":    `{"resolve":"merge"}`,
 	"registers": `{"consistency":"linearizable"}`,
 	"watched":   `{"n":3}`,

@@ -35,6 +35,7 @@ var conditions = []condition{
 	{"restarted", (*cluster).fill, 3, 3, "get remote-get explain list-values put-small add-sibling patch linearizable-patch txn-read-write"},
 	{"missed", (*cluster).fillWithoutFirstNode, 3, 1, "get index-values delete feed patch linearizable-get"},
 	{"outdated", (*cluster).replaceWithoutFirstNode, 3, 1, "get explain list-values put-small patch linearizable-get linearizable-patch"},
+	{"diverged", (*cluster).fillEachNodeAlone, 3, 1, "get-all lww-get-all"},
 	{"failover", (*cluster).fillWithoutFirstNode, 2, 2, "linearizable-patch linearizable-put-small txn-read-write"},
 	{"hinted", (*cluster).fillWithoutLastNode, 2, 2, "sloppy-get sloppy-put-small sloppy-add-sibling"},
 }
@@ -44,6 +45,13 @@ var conditions = []condition{
 var siblingRows = []row{
 	{"add-sibling", "put", "docs", "PUT /v1/kv/docs/$key?context=none", "1", 0},
 	{"sloppy-add-sibling", "put", "sloppy", "PUT /v1/kv/sloppy/$key?context=none", "1", 0},
+}
+
+// divergedRows read every replica. Their read repair merges a different value from each, which is more than
+// the size of any one replica's object suggests.
+var divergedRows = []row{
+	{"get-all", "get", "docs", "GET /v1/kv/docs/$key?r=all", "", returnsValues},
+	{"lww-get-all", "get", "lww", "GET /v1/kv/lww/$key?r=all", "", returnsValues},
 }
 
 // TestDegraded has a subtest SIZE/CONDITION/ROW for each cell.
@@ -93,7 +101,7 @@ func testCondition(t *testing.T, program string, size int, state condition) {
 }
 
 func rowNamed(t *testing.T, name string) row {
-	all := slices.Concat(rows, siblingRows)
+	all := slices.Concat(rows, siblingRows, divergedRows)
 	i := slices.IndexFunc(all, func(r row) bool { return r.name == name })
 	require.NotEqual(t, -1, i, "no row is named %s", name)
 	return all[i]
@@ -143,4 +151,23 @@ func (c *cluster) replaceWithoutFirstNode(t *testing.T, bucket string) {
 func (c *cluster) fillWithoutLastNode(t *testing.T, bucket string) {
 	require.NoError(t, c.nodes[2].Kill())
 	c.fill(t, bucket)
+}
+
+// fillEachNodeAlone leaves each node with values that are concurrent with those of the others.
+func (c *cluster) fillEachNodeAlone(t *testing.T, bucket string) {
+	step := valuesPerBatch(c.size)
+	for _, node := range c.nodes {
+		require.NoError(t, proc.KillAll(c.nodes))
+		start(t, c.nodes...) // a node does not become ready alone
+		for _, other := range c.nodes {
+			if other != node {
+				require.NoError(t, other.Kill())
+			}
+		}
+
+		for first := 0; first < c.keys; first += step {
+			puts := repeat(`{"put":"g/$i","value":$value}`, ",", first, min(first+step, c.keys))
+			c.mustSend(t, row{target: "POST /v1/kv/" + bucket + "?timeout=20s&w=1&r=1", body: "[" + puts + "]"})
+		}
+	}
 }
