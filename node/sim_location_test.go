@@ -113,6 +113,7 @@ func (j *jobTest) clone(method copyMethod) (clone *jobTest, end func()) {
 // startAll starts the nodes that are down, and waits until all are ready.
 func (j *jobTest) startAll() {
 	j.t.Helper()
+	j.http.CloseIdleConnections() // they lead to stopped nodes, and the client would not resend a POST
 	for _, h := range j.s.hosts {
 		j.do("start " + h.name)
 	}
