@@ -90,7 +90,7 @@ type replicaWrite struct {
 }
 
 // sendWrite sends a write to a replica. Unless it returns an error, exactly one reply goes to
-// replies, which must have room for it.
+// replies, which must have room for it. For the local replica, the only error is a budget's refusal.
 func (c *Coordinator) sendWrite(ctx context.Context, t *target, w replicaWrite, now time.Time, replies chan<- writeReply) error {
 	index := w.index
 	synced := w.sync
@@ -100,12 +100,21 @@ func (c *Coordinator) sendWrite(ctx context.Context, t *target, w replicaWrite, 
 
 	if id == c.self {
 		c.tasks.add()
-		c.tasks.run(func() {
+		write := func() {
 			c.replica.Write(id, ringVersion, key, w.object, w.sync, w.repair, func(more bool, err error) {
 				replies <- writeReply{index, synced, more, replicaResult{err: err, took: time.Since(now)}}
 				c.tasks.done()
 			})
-		})
+		}
+		if len(w.object) < minWriteBackBytes {
+			c.tasks.run(write)
+			return nil
+		}
+		// The write outlives a request that times out, so it cannot rely on that request's memory.
+		if !c.startDiskWork(len(w.object), write) {
+			c.tasks.done()
+			return c.diskWork.Refusal()
+		}
 		return nil
 	}
 

@@ -362,6 +362,131 @@ func TestStaleCoordinatorReservesALargeObject(t *testing.T) {
 	}
 }
 
+// gatedMerges lets one merge proceed for each value that it receives from gate, and all of them once that is closed.
+type gatedMerges struct {
+	*memStore
+	gate         chan struct{}
+	waitingBytes atomic.Int64
+}
+
+func (s *gatedMerges) WriteAll(writes []storage.Write) {
+	for i := range writes {
+		bytes := int64(len(writes[i].Object))
+		s.waitingBytes.Add(bytes)
+		<-s.gate
+		s.waitingBytes.Add(-bytes)
+	}
+	s.memStore.WriteAll(writes)
+}
+
+// newStaleCoordinator returns a node that has missed a value of size bytes for each of count keys, and its store.
+func newStaleCoordinator(t *testing.T, count, size int) (*Coordinator, *gatedMerges, []ring.Key) {
+	c := newCluster(t, 3)
+	t.Cleanup(c.close)
+	nodes := c.owners(ring.NewKey("b", "k")) // of every key
+	stale := nodes[0]
+	store := &gatedMerges{memStore: stale.store, gate: make(chan struct{})}
+	stale.coordinator.store.Local = store
+
+	missed, _ := vclock.Object{}.Put(999, vclock.Object{}.Clock, vclock.Sibling{Time: 1, Value: make([]byte, size)})
+	var keys []ring.Key
+	for i := range count {
+		key := ring.NewKey("b", fmt.Sprint(i))
+		keys = append(keys, key)
+		for _, node := range nodes[1:] {
+			mustMerge(t, node, key, missed)
+		}
+	}
+	return stale.coordinator, store, keys
+}
+
+// A repair that has timed out leaves its write with the store, and clients that retry add more of them.
+func TestRepairsOfASlowStoreAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stale, store, keys := newStaleCoordinator(t, 40, 1<<20)
+		read := func(key ring.Key, level request.Level) error {
+			_, err := stale.Get(t.Context(), key, ReadOptions{R: level})
+			return err
+		}
+		var readers sync.WaitGroup
+		startReads := func() {
+			for _, key := range keys {
+				readers.Go(func() { assert.Error(t, read(key, request.All)) })
+			}
+		}
+
+		startReads()
+		synctest.Wait()
+		assert.EqualValues(t, 31, store.waitingBytes.Load()>>20, "MiB in the store while the reads wait")
+		readers.Wait()
+
+		for range 4 {
+			startReads()
+			readers.Wait()
+		}
+		assert.EqualValues(t, 93, store.waitingBytes.Load()>>20, "MiB in the store after the retries")
+		assert.ErrorContains(t, read(keys[0], request.All), "the limit of disk_queue_memory")
+		assert.NoError(t, read(keys[0], request.Quorum), "a read that can do without the local replica")
+
+		close(store.gate)
+		synctest.Wait()
+		for _, key := range keys {
+			assert.NoError(t, read(key, request.All), "once the store has caught up")
+		}
+	})
+}
+
+// A shared repair goes on without its reads, even for an object that is too small to be reserved in advance.
+func TestAbandonedRepairStaysCharged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = message.SmallObject / 2
+		stale, store, keys := newStaleCoordinator(t, 1, size)
+		defer close(store.gate)
+		concurrent, _ := vclock.Object{}.Put(998, vclock.Object{}.Clock, vclock.Sibling{Time: 1, Value: make([]byte, size)})
+		require.NoError(t, store.Merge(keys[0], vclock.AppendObject(nil, concurrent)))
+
+		limit := budget.New("request_memory", readMemoryLimit)
+		memory := limit.NewShare()
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		_, err := stale.Get(ctx, keys[0], ReadOptions{R: request.All, Memory: &memory})
+		require.ErrorContains(t, err, "read repair did not finish")
+		memory.Release()
+		assert.GreaterOrEqual(t, limit.Used(), int64(size), "bytes charged after the read")
+	})
+}
+
+func TestRepairsOfOneUserDoNotDelayAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stale, store, keys := newStaleCoordinator(t, 10, 1<<20)
+		const roomForOne = 3 << 19
+		require.NoError(t, stale.writeBackMemory.Acquire(t.Context(), "", maxWriteBackBytes-roomForOne))
+
+		finished := make(chan string, len(keys))
+		for i, key := range keys {
+			user := "heavy"
+			if i == len(keys)-1 {
+				user = "light"
+			}
+			go func() {
+				_, err := stale.Get(request.WithUser(t.Context(), user), key, ReadOptions{R: request.All})
+				assert.NoError(t, err)
+				finished <- user
+			}()
+			synctest.Wait()
+		}
+
+		var order []string
+		for range 3 {
+			store.gate <- struct{}{}
+			order = append(order, <-finished)
+		}
+		assert.Contains(t, order, "light", "the users of the first reads to finish")
+		close(store.gate)
+		synctest.Wait()
+	})
+}
+
 // newColdCluster returns three owners of a key, whose caches are empty.
 func newColdCluster(t *testing.T, settings request.Bucket) (*cluster, ring.Key, []*memNode) {
 	c, key := newClusterWith(t, 3, "b", settings)

@@ -14,6 +14,16 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
+const (
+	// maxWriteBackBytes limits the merged objects that a node's read repairs are writing. Each is copied for every
+	// stale replica, and may be several times as large as what the read has reserved. A larger object is written alone.
+	maxWriteBackBytes = 32 << 20
+
+	// minWriteBackBytes is the size below which a repair is written without a reservation, so that it never waits
+	// for large ones.
+	minWriteBackBytes = 16 << 10
+)
+
 // readRepairs coalesces the reads that repair a key, so that only one runs at a time. Many reads
 // may see a digest mismatch while a hot key is being written. If each of them fetched the whole
 // object and wrote it to the stale replicas, they would slow down that write, and even more reads
@@ -63,7 +73,7 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 	select {
 	case <-repair.done:
 	case <-ctx.Done():
-		retainUntilReplies(c, a.options.Memory, a.options.size, repair.done, 1)
+		retainUntilReplies(c, a.options.Memory, max(a.options.size, a.objectBytes), repair.done, 1)
 		return ReadResult{}, false, a.newError(api.CodeQuorumTimeout, ctx.Err(), a.failedReplicas(nil), "the replicas hold different versions, and read repair did not finish in time: try again, or use a longer timeout")
 	}
 
@@ -114,12 +124,14 @@ func (c *Coordinator) enqueueReadRepair(ctx context.Context, a *readAttempt) (_ 
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = max(timeout, time.Until(deadline))
 	}
-	c.tasks.run(func() { c.runReadRepair(key, repair, previous, timeout) })
+	user := request.UserOf(ctx)
+	c.tasks.run(func() { c.runReadRepair(key, repair, previous, user, timeout) })
 	return repair, true
 }
 
-// runReadRepair runs a repair once the previous one, if any, has finished.
-func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRepair, timeout time.Duration) {
+// runReadRepair runs a repair once the previous one, if any, has finished. It waits for memory as the
+// user whose read has created it.
+func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRepair, user string, timeout time.Duration) {
 	if previous != nil {
 		<-previous.done
 	}
@@ -127,7 +139,7 @@ func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRep
 	repair.started = true
 	c.readRepairs.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(request.WithUser(context.Background(), user), timeout)
 	defer cancel()
 	repair.result, repair.err = c.runRepairAttempt(ctx, &repair.attempt, key.size)
 
@@ -175,8 +187,17 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 	}
 
 	a.options.detach()
+	size := vclock.EncodedSize(merged)
+	if !agreed && size >= minWriteBackBytes {
+		reserved := int64(min(size, maxWriteBackBytes))
+		if e := awaitMemory(ctx, a.c.writeBackMemory, reserved); e != nil {
+			return ReadResult{}, e
+		}
+		defer a.c.writeBackMemory.Release(reserved)
+	}
+
 	// The replicas decide whether to discard siblings, because this node may have missed the end of last-write-wins.
-	encoded := vclock.AppendObject(make([]byte, 0, vclock.EncodedSize(merged)), merged)
+	encoded := vclock.AppendObject(make([]byte, 0, size), merged)
 	e := a.writeBack(ctx, encoded)
 	if agreed {
 		a.repaired = 0 // the replicas only had to sync
@@ -212,6 +233,7 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 	}
 
 	var sent, open tally.Set
+	var localRefusal error
 	replies := make(chan writeReply, len(a.results))
 	now := time.Now()
 	writeCtx := deadlineContext{now.Add(backgroundTimeout)}
@@ -224,6 +246,9 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 			write.sync = true
 		}
 		if err := a.c.sendWrite(writeCtx, &a.target, write, now, replies); err != nil {
+			if i == a.target.self {
+				localRefusal = err
+			}
 			replies <- writeReply{index: i, replicaResult: replicaResult{err: err}}
 		}
 	}
@@ -236,6 +261,9 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 	for need.Shortfall(done) != 0 {
 		if short := need.Shortfall(done | open); short != 0 {
 			next := a.firstRepairable(short &^ (sent | done))
+			if next < 0 && localRefusal != nil {
+				return request.LimitError(localRefusal)
+			}
 			if next < 0 {
 				return a.repairError(need, done, nil)
 			}

@@ -73,14 +73,22 @@ func (w *write) reserveReplacedSize(ctx context.Context, size int64) (e *request
 // awaitReplacedMemory reserves the memory to read an object from all replicas, and to write it back. The
 // caller must release the bytes that it returns.
 func awaitReplacedMemory(ctx context.Context, memory *budget.Queue, t *target, size int64) (int64, *request.Error) {
-	// A write that starts too late would time out with an unknown outcome. One that gives up here is not applied.
-	ctx, cancel := withHalfDeadline(ctx)
-	defer cancel()
 	bytes := replacedBytesFor(t, size)
-	if err := memory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
-		return 0, request.LimitError(err)
+	if e := awaitMemory(ctx, memory, bytes); e != nil {
+		return 0, e
 	}
 	return bytes, nil
+}
+
+// awaitMemory waits for bytes of a queue, for half of the remaining time. Work that starts later would time out,
+// and a write would then have an unknown outcome. One that gives up here is not applied.
+func awaitMemory(ctx context.Context, memory *budget.Queue, bytes int64) *request.Error {
+	ctx, cancel := withHalfDeadline(ctx)
+	defer cancel()
+	if err := memory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
+		return request.LimitError(err)
+	}
+	return nil
 }
 
 func replacedBytesFor(t *target, size int64) int64 {
