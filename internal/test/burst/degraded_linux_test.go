@@ -3,18 +3,25 @@
 package burst
 
 import (
+	"cmp"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // degradedBytes is the size of a bucket. Requests for different keys cannot share their work, so two copies
@@ -69,14 +76,54 @@ func TestDegraded(t *testing.T) {
 	}
 }
 
-func testCondition(t *testing.T, program string, size int, state condition) {
+// TestRetriesOnDivergedReplicas lets the clients retry until each has read its key. Unlike in a single burst, the
+// work that their failed requests leave behind can add up.
+func TestRetriesOnDivergedReplicas(t *testing.T) {
+	effort.Require(t, effort.Nightly)
+	r := rowNamed(t, "get-all")
+	c := newDegradedCluster(t, programUnderTest(t), 1<<20-margin)
+	c.recreate(t)
+	c.createBucket(t, r.bucket)
+	c.fillEachNodeAlone(t, r.bucket)
+	require.NoError(t, proc.KillAll(c.nodes))
+	start(t, c.nodes...)
+	c.awaitLightClient(t)
+	c.resetPeaks(t)
+	c.http.Transport = &http.Transport{TLSClientConfig: c.config.TLS, MaxIdleConnsPerHost: *clients} // retries need no handshake
+
+	began := time.Now()
+	failures := make([]error, *clients)
+	var running sync.WaitGroup
+	for i := range failures {
+		request := c.newRequest(c.nodes[0], c.heavy, r, i)
+		running.Go(func() {
+			failures[i] = poll.Wait(5*time.Minute, time.Second, func() error { return c.send(request).err() })
+		})
+	}
+	running.Wait()
+	t.Logf("the clients have ended after %v, peak MiB %v", time.Since(began).Round(time.Second), c.peaks())
+
+	for _, node := range c.nodes {
+		require.True(t, node.Running(), "%s was killed, or has crashed:\n%s", node.Name, node.LogTail(3))
+	}
+	assert.Less(t, slices.Max(c.peaks()), 900, "peak MiB, because a kill just above that depends on the garbage collector's timing")
+	assert.NoError(t, cmp.Or(failures...), "the first client that has not read its key")
+}
+
+// newDegradedCluster is newCluster for up to degradedBytes of values, without background repair.
+func newDegradedCluster(t *testing.T, program string, size int) *cluster {
 	c := newCluster(t, program, size)
 	c.keys = min(*clients, degradedBytes/size)
 	c.text = fmt.Appendf(nil, `"%s"`, strings.Repeat("x", len(c.text)-2)) // takes less time to store, and as much memory
-	c.targets = c.nodes[:state.targets]
 	for _, node := range c.nodes {
 		node.Args = []string{"--repair=none"} // or the condition would end before the burst
 	}
+	return c
+}
+
+func testCondition(t *testing.T, program string, size int, state condition) {
+	c := newDegradedCluster(t, program, size)
+	c.targets = c.nodes[:state.targets]
 
 	savedBucket := ""
 	for _, name := range strings.Fields(state.rows) {
