@@ -446,13 +446,15 @@ func TestAbandonedRepairStaysCharged(t *testing.T) {
 		require.NoError(t, store.Merge(keys[0], vclock.AppendObject(nil, concurrent)))
 
 		limit := budget.New("request_memory", readMemoryLimit)
-		memory := limit.NewShare()
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
-		_, err := stale.Get(ctx, keys[0], ReadOptions{R: request.All, Memory: &memory})
-		require.ErrorContains(t, err, "read repair did not finish")
-		memory.Release()
-		assert.GreaterOrEqual(t, limit.Used(), int64(size), "bytes charged after the read")
+		for range 10 {
+			memory := limit.NewShare()
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			_, err := stale.Get(ctx, keys[0], ReadOptions{R: request.All, Memory: &memory})
+			cancel()
+			require.ErrorContains(t, err, "read repair did not finish")
+			memory.Release()
+		}
+		assert.EqualValues(t, 2, limit.Used()/size, "objects charged for the running repair and the next one")
 	})
 }
 

@@ -19,8 +19,8 @@ const (
 	// stale replica, and may be several times as large as what the read has reserved. A larger object is written alone.
 	maxWriteBackBytes = 32 << 20
 
-	// minWriteBackBytes is the size below which a repair is written without a reservation, so that it never waits
-	// for large ones.
+	// minWriteBackBytes is the size below which a repair is written without a reservation, and so does not queue
+	// behind large ones.
 	minWriteBackBytes = 16 << 10
 )
 
@@ -73,7 +73,9 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 	select {
 	case <-repair.done:
 	case <-ctx.Done():
-		retainUntilReplies(c, a.options.Memory, max(a.options.size, a.objectBytes), repair.done, 1)
+		if isNew { // the repair goes on, and is charged once however many reads have waited for it
+			retainUntilReplies(c, a.options.Memory, max(a.options.size, a.objectBytes), repair.done, 1)
+		}
 		return ReadResult{}, false, a.newError(api.CodeQuorumTimeout, ctx.Err(), a.failedReplicas(nil), "the replicas hold different versions, and read repair did not finish in time: try again, or use a longer timeout")
 	}
 
