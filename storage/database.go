@@ -55,6 +55,7 @@ type database struct {
 	// These limit the large objects and hints that are in memory. See large_objects.go.
 	largeReads    loadLimiter
 	largeRewrites loadLimiter
+	largeScans    loadLimiter
 	blindRewrites blindRewrites
 
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
@@ -87,6 +88,7 @@ func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache
 		cache:         objectCache,
 		largeReads:    newLoadLimiter(),
 		largeRewrites: newLoadLimiter(),
+		largeScans:    newLoadLimiter(),
 		failure:       failureState{reports: make(chan *BrokenError, 1)},
 		large:         largeBatches{written: pacing.NewSignal()},
 		refs:          newRefCount(),

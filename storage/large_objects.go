@@ -10,13 +10,13 @@ import (
 
 // A tiny request can make the store load a large object or hint: a delete, a new sibling, or a read by another
 // node. No budget of this node covers that, so the store limits how many bytes it loads at a time. Reads and
-// writes have a limit each, because reads must go on while writes stall.
+// writes have a limit each, because reads must go on while writes stall. Scans have a third; see reserveScan.
 const (
 	// largeObject is the size in bytes from which an object counts. The limits on concurrent requests bound the
 	// smaller ones.
 	largeObject = 256 << 10
 
-	// maxLargeObjectBytes is each of the two limits. An object that exceeds it is loaded alone.
+	// maxLargeObjectBytes is the size of each limit. An object that exceeds it is loaded alone.
 	maxLargeObjectBytes = 32 << 20
 )
 
@@ -43,6 +43,36 @@ func (l loadLimiter) release(reserved int64) {
 		l.bytes.Release(reserved)
 	}
 }
+
+// maxScanDelay is how long a scan waits for memory. Scans that need all of it run one at a time, so without this
+// limit, the queue of a burst would outlast its requests by minutes.
+const maxScanDelay = time.Second
+
+// reserveScan waits until a client may scan a key space. The objects follow the change logs, and the hints follow
+// the field indexes, so a scan of a few names can load one of the largest values from each table. The caller must
+// pass the result to largeScans.release. After an error, nothing is reserved.
+func (d *database) reserveScan(space byte) (reserved int64, _ error) {
+	size := d.ScanOverrun(space, largeObject)
+	if size < largeObject {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), maxScanDelay)
+	defer cancel()
+	reserved = min(int64(size), maxLargeObjectBytes)
+	if d.largeScans.bytes.Acquire(ctx, reserved) != nil {
+		return 0, tooManyScansError{}
+	}
+	return reserved, nil
+}
+
+type tooManyScansError struct{}
+
+func (tooManyScansError) Error() string {
+	return "it has too many index queries and watches that must read past large values: send fewer at a time"
+}
+
+// Outcome classifies the error for package quorum.
+func (tooManyScansError) Outcome() string { return "overloaded" }
 
 // A coordinator that has missed a large object takes a write to its key for a small one, which admission control
 // does not delay. Each replica then stores the large object again, beside the new version. Hundreds of these blind

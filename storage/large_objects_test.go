@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"math"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -8,8 +9,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -180,6 +183,57 @@ func TestLargeReadsAreLimited(t *testing.T) {
 
 		require.True(t, s.db.largeRewrites.bytes.TryAcquire(maxLargeObjectBytes))
 		get(0) // stalled writes do not delay it
+	})
+}
+
+// assertScanIsLimited checks that a scan needs memory once a large value follows its range, and not before.
+func assertScanIsLimited(t *testing.T, s *Store, storeLargeValue func(), scan func() error) {
+	t.Helper()
+	limit := s.db.largeScans
+	require.True(t, limit.bytes.TryAcquire(maxLargeObjectBytes))
+	require.NoError(t, s.db.CompactRange(util.Range{}))
+	require.NoError(t, scan(), "without a large value")
+
+	storeLargeValue()
+	require.NoError(t, s.db.CompactRange(util.Range{}))
+	started := time.Now()
+	require.ErrorIs(t, scan(), tooManyScansError{})
+	assert.Equal(t, maxScanDelay, time.Since(started))
+
+	time.AfterFunc(maxScanDelay/2, func() { limit.release(maxLargeObjectBytes) })
+	require.NoError(t, scan(), "when memory becomes free in time")
+	assert.True(t, limit.bytes.TryAcquire(maxLargeObjectBytes), "the memory is not released")
+}
+
+func TestChangeLogScansBesideALargeObjectAreLimited(t *testing.T) {
+	for name, after := range map[string]uint64{"from the start": 0, "from the end": math.MaxUint64} {
+		t.Run(name, func(t *testing.T) {
+			withLoggedStore(t, func(t *testing.T, s *loggedStore) {
+				s.putExpiring("a", time.Hour)
+				storeLargeValue := func() {
+					mustPut(t, s.Store, ring.NewKey("b", "a"), strings.Repeat("x", largeObject))
+				}
+				assertScanIsLimited(t, s.Store, storeLargeValue, func() error {
+					_, err := s.Changes().Read(ChangeQuery{Bucket: "b", LogID: 7, After: after, MaxBytes: 1 << 20})
+					return err
+				})
+			})
+		})
+	}
+}
+
+func TestIndexScansBesideALargeHintAreLimited(t *testing.T) {
+	withUncachedStore(t, func(t *testing.T, s *Store) {
+		mustSetIndexes(t, s, map[string][]string{"people": {"age"}})
+		synctest.Wait() // the index is built
+		update(t, s, person(1), jsonValue(`{"age":1}`))
+		storeLargeValue := func() {
+			require.NoError(t, s.hints.AddHint("n2", testKey(0), encodedVersion(1, largeObject)))
+		}
+		assertScanIsLimited(t, s, storeLargeValue, func() error {
+			_, err := s.Indexes().Find("people", "age", "", "\xff", false, func(string, int) bool { return true })
+			return err
+		})
 	})
 }
 

@@ -170,6 +170,14 @@ func (db *DB) token(key []byte) (token uint64, ok bool) {
 	return binary.BigEndian.Uint64(key[1:]), true
 }
 
+// spaceOf returns the key space of a key, which is its first byte.
+func spaceOf(key []byte) byte {
+	if len(key) == 0 {
+		return 0
+	}
+	return key[0]
+}
+
 // keyPosition maps all keys to tokens and keeps their order: if a < b, then position(a) ≤ position(b).
 // A key that has a token maps to it.
 func keyPosition(space byte, key []byte) uint64 {

@@ -752,3 +752,47 @@ func TestReadSize(t *testing.T) {
 		stop(t, db)
 	}
 }
+
+// goleveldb's own count of the bytes that it reads is the reference.
+func TestScanOverrun(t *testing.T) {
+	const large = 64 << 10
+	rapid.Check(t, func(t *rapid.T) {
+		s := newSetup(memdisk.New())
+		s.options.Compression = opt.NoCompression
+		s.options.WriteBuffer = 64 * large
+		s.options.CompactionTableSize = 2 * large
+		s.options.CompactionTotalSize = 64 * large
+		s.options.CompactionL0Trigger = 100 // no background compaction may read or replace tables
+		db := s.start(t)
+		for range rapid.IntRange(1, 5).Draw(t, "tables") {
+			for range rapid.IntRange(1, 8).Draw(t, "records") {
+				space := rapid.SampledFrom([]byte("cdfhi")).Draw(t, "space")
+				size := rapid.SampledFrom([]int{10, 300}).Draw(t, "size")
+				if (space == 'd' || space == 'h') && rapid.Bool().Draw(t, "large") {
+					size = large
+				}
+				require.NoError(t, db.Put([]byte{space, rapid.Byte().Draw(t, "name")}, make([]byte, size), nil))
+			}
+			if rapid.Bool().Draw(t, "compact") {
+				require.NoError(t, db.CompactRange(util.Range{}))
+			}
+			stop(t, db)
+			db = s.start(t) // writes the journal to level 0
+		}
+		defer stop(t, db)
+
+		for _, space := range []byte("cfi") {
+			var before, after leveldb.DBStats
+			require.NoError(t, db.Stats(&before))
+			iter := db.NewIterator(&util.Range{Start: []byte{space, 0}, Limit: []byte{space, 0xff, 0xff}}, nil)
+			for iter.Next() {
+			}
+			require.NoError(t, iter.Error())
+			iter.Release()
+			require.NoError(t, db.Stats(&after))
+
+			largeBlocks := int(after.IORead-before.IORead) / large
+			require.Equal(t, largeBlocks, db.ScanOverrun(space, large)/large, "large blocks in a scan of %q", space)
+		}
+	})
+}

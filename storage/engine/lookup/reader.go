@@ -26,6 +26,15 @@ type tableReader struct {
 
 	offsets []uint32 // of each block in the file, followed by the end of the last block
 	bytes   int64    // memory used by filter, upperBounds and offsets
+
+	spaceStarts []spaceStart // in ascending order
+}
+
+// spaceStart is the first block whose key in the table's index begins with a byte. That key is at or after the
+// block's last record, and may be shortened to a byte between two key spaces. An iterator uses the same keys.
+type spaceStart struct {
+	space byte
+	block disk.BlockHandle
 }
 
 // record is the newest record of a key in a table. The zero record means that there is none.
@@ -87,7 +96,8 @@ func checkMagic(file io.ReaderAt, size int64) error {
 	return nil
 }
 
-// readIndex loads the locations of the blocks, up to the last one that may have keys of the key space.
+// readIndex loads the locations of the blocks, up to the last one that may have keys of the key space,
+// and of the first block of every key space.
 func (r *tableReader) readIndex(index disk.BlockHandle, space byte) error {
 	var buffer blockBuffer
 	block, err := buffer.read(r.file, index)
@@ -96,18 +106,25 @@ func (r *tableReader) readIndex(index disk.BlockHandle, space byte) error {
 	}
 	bounds := []uint64{}
 	offsets := []uint32{0}
+	var previousSpace byte
+	var previousEnd uint64
 	entries := buffer.iterate(block)
 	for entries.next() {
 		handle, _, ok := disk.CutBlockHandle(entries.value, min(index.Offset, math.MaxUint32))
-		if !ok || handle.Offset != uint64(offsets[len(offsets)-1]) {
+		if !ok || handle.Offset != previousEnd {
 			return errFormat
 		}
+		end := handle.Offset + handle.Len + disk.TrailerLen
 		limit := disk.UserKey(entries.key)
-		bounds = append(bounds, keyPosition(space, limit))
-		offsets = append(offsets, uint32(handle.Offset+handle.Len+disk.TrailerLen))
-		if len(limit) > 0 && limit[0] > space {
-			break
+		if previousSpace <= space { // the previous block has not ended beyond the key space
+			bounds = append(bounds, keyPosition(space, limit))
+			offsets = append(offsets, uint32(end))
 		}
+		if spaceOf(limit) > previousSpace {
+			r.spaceStarts = append(r.spaceStarts, spaceStart{spaceOf(limit), handle})
+			previousSpace = spaceOf(limit)
+		}
+		previousEnd = end
 	}
 	r.upperBounds = slices.Clone(bounds)
 	r.offsets = slices.Clone(offsets) // no spare capacity

@@ -65,17 +65,67 @@ func (v *view) readSize(tables *tableCache, key []byte, token uint64, negligible
 func (r *tableReader) readSize(token uint64, negligible int) (size int, err error) {
 	first, _ := slices.BinarySearch(r.upperBounds, token)
 	for i := first; i < len(r.upperBounds) && (i == first || r.upperBounds[i-1] == token); i++ {
-		stored := uint64(r.offsets[i+1] - r.offsets[i])
-		if stored*maxCompression < uint64(negligible) {
-			continue
-		}
-		var header [binary.MaxVarintLen32]byte
-		if _, err := r.file.ReadAt(header[:], int64(r.offsets[i])); err != nil {
+		inBlock, err := r.blockSize(uint64(r.offsets[i]), uint64(r.offsets[i+1]-r.offsets[i]), negligible)
+		if err != nil {
 			return 0, err
 		}
-		// A compressed block begins with its full length, and any other with 0. No checksum was verified.
-		declared, _ := binary.Uvarint(header[:])
-		size = max(size, int(stored), int(min(declared, stored*maxCompression)))
+		size = max(size, inBlock)
 	}
 	return size, nil
+}
+
+// blockSize returns the uncompressed size of the block that takes stored bytes at an offset, or 0 if that
+// is certainly below negligible bytes.
+func (r *tableReader) blockSize(offset, stored uint64, negligible int) (int, error) {
+	if stored*maxCompression < uint64(negligible) {
+		return 0, nil
+	}
+	var header [binary.MaxVarintLen32]byte
+	if _, err := r.file.ReadAt(header[:], int64(offset)); err != nil {
+		return 0, err
+	}
+	// A compressed block begins with its full length, and any other with 0. No checksum was verified.
+	declared, _ := binary.Uvarint(header[:])
+	return max(int(stored), int(min(declared, stored*maxCompression))), nil
+}
+
+// ScanOverrun returns how many bytes an iterator over a key space would load from the key spaces after
+// it, with the current tables. The iterator holds one block of each table that it searches, and the
+// block at the end of its range may contain the next record of that table. One over a part of the key
+// space may load less. Blocks below negligible bytes may be left out.
+//
+// If a table cannot be read, its file size counts. Reporting the error is left to the iterator.
+func (db *DB) ScanOverrun(space byte, negligible int) (size int) {
+	current := db.view.Load()
+	if current == nil {
+		return 0
+	}
+	for level, spans := range current.levels {
+		for _, s := range spans {
+			// In level 0, goleveldb also searches the tables that begin after the range.
+			if s.lastSpace <= space || (level > 0 && s.firstSpace > space) {
+				continue
+			}
+			inTable := 0
+			reader, err := db.tables.getOrOpenReader(s.table)
+			if err == nil {
+				inTable, err = reader.scanOverrun(space, negligible)
+			}
+			if err != nil {
+				inTable = int(s.size)
+			}
+			size += inTable
+		}
+	}
+	return size
+}
+
+// scanOverrun returns the uncompressed size of the first block that extends beyond a key space.
+func (r *tableReader) scanOverrun(space byte, negligible int) (int, error) {
+	for _, start := range r.spaceStarts {
+		if start.space > space {
+			return r.blockSize(start.block.Offset, start.block.Len, negligible)
+		}
+	}
+	return 0, nil
 }

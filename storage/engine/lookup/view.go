@@ -20,8 +20,10 @@ type view struct {
 
 // tableSpan is a table with the range of its keys; see keyPosition.
 type tableSpan struct {
-	first uint64
-	last  uint64
+	first      uint64
+	last       uint64
+	firstSpace byte // see spaceOf
+	lastSpace  byte
 	*table
 }
 
@@ -152,9 +154,11 @@ func applyToLevels(old [][]tableSpan, edit disk.ManifestEdit, editNumber uint64,
 		added[t.Number] = true
 		// A table that only moves to another level stays open.
 		levels[t.Level] = append(levels[t.Level], tableSpan{
-			first: keyPosition(space, disk.UserKey(t.First)),
-			last:  keyPosition(space, disk.UserKey(t.Last)),
-			table: cmp.Or(obsolete[t.Number], &table{number: t.Number, size: t.Size, editNumber: editNumber}),
+			first:      keyPosition(space, disk.UserKey(t.First)),
+			last:       keyPosition(space, disk.UserKey(t.Last)),
+			firstSpace: spaceOf(disk.UserKey(t.First)),
+			lastSpace:  spaceOf(disk.UserKey(t.Last)),
+			table:      cmp.Or(obsolete[t.Number], &table{number: t.Number, size: t.Size, editNumber: editNumber}),
 		})
 		delete(obsolete, t.Number)
 	}
