@@ -44,7 +44,7 @@ var conditions = []condition{
 	{"outdated", (*cluster).replaceWithoutFirstNode, 3, 1, "get explain list-values put-small patch linearizable-get linearizable-patch"},
 	{"diverged", (*cluster).fillEachNodeAlone, 3, 1, "get-all lww-get-all"},
 	{"failover", (*cluster).fillWithoutFirstNode, 2, 2, "linearizable-patch linearizable-put-small txn-read-write"},
-	{"hinted", (*cluster).fillWithoutLastNode, 2, 2, "sloppy-get sloppy-put-small sloppy-add-sibling"},
+	{"hinted", (*cluster).fillWithoutLastNode, 2, 2, "sloppy-get sloppy-put-small sloppy-add-sibling index-beside-hints"},
 }
 
 // siblingRows are tiny requests that keep a large value, and so store it again. TestBurst has so few keys that
@@ -59,6 +59,12 @@ var siblingRows = []row{
 var divergedRows = []row{
 	{"get-all", "get", "docs", "GET /v1/kv/docs/$key?r=all", "", returnsValues},
 	{"lww-get-all", "get", "lww", "GET /v1/kv/lww/$key?r=all", "", returnsValues},
+}
+
+// hintedRows read no large value, but the store keeps the hints next to the index that they scan. Each client has
+// its own range, so that they share no cached result. The store's limit on such scans has no shares for users.
+var hintedRows = []row{
+	{"index-beside-hints", "list", "sloppy", "GET /v1/kv/light?by=t&is=$client", "", needsAdmin | unshared},
 }
 
 // TestDegraded has a subtest SIZE/CONDITION/ROW for each cell.
@@ -148,7 +154,7 @@ func testCondition(t *testing.T, program string, size int, state condition) {
 }
 
 func rowNamed(t *testing.T, name string) row {
-	all := slices.Concat(rows, siblingRows, divergedRows)
+	all := slices.Concat(rows, siblingRows, divergedRows, hintedRows)
 	i := slices.IndexFunc(all, func(r row) bool { return r.name == name })
 	require.NotEqual(t, -1, i, "no row is named %s", name)
 	return all[i]
