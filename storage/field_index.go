@@ -272,12 +272,6 @@ func (f *FieldIndexes) Find(bucket, fields, from, to string, reverse bool, yield
 		Start: record.AppendFieldKey(nil, index.id, from),
 		Limit: record.AppendFieldKey(nil, index.id, to),
 	}
-	reserved, err := f.db.reserveScan(record.SpaceFields)
-	if err != nil {
-		return false, err
-	}
-	defer f.db.largeScans.release(reserved)
-
 	_, err = f.db.scanIndex(keys, reverse, func(dbKey, value []byte) (bool, error) {
 		if _, _, err := record.ParseFieldEntry(dbKey, value); err != nil {
 			return false, f.db.reportCorruptMetadata(err)

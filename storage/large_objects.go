@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/semaphore"
 )
 
@@ -48,11 +49,11 @@ func (l loadLimiter) release(reserved int64) {
 // limit, the queue of a burst would outlast its requests by minutes.
 const maxScanDelay = time.Second
 
-// reserveScan waits until a client may scan a key space. The objects follow the change logs, and the hints follow
-// the field indexes, so a scan of a few names can load one of the largest values from each table. The caller must
-// pass the result to largeScans.release. After an error, nothing is reserved.
-func (d *database) reserveScan(space byte) (reserved int64, _ error) {
-	size := d.ScanOverrun(space, largeObject)
+// reserveScan waits until a range may be scanned. The objects follow the change logs, the hints follow the field
+// indexes, and the cluster's layout follows the listing index. So a scan of a few names can load one of the largest
+// values from each table. The caller must pass the result to largeScans.release. After an error, nothing is reserved.
+func (d *database) reserveScan(keys util.Range) (reserved int64, _ error) {
+	size := d.ScanOverrun(keys, largeObject)
 	if size < largeObject {
 		return 0, nil
 	}
@@ -68,7 +69,7 @@ func (d *database) reserveScan(space byte) (reserved int64, _ error) {
 type tooManyScansError struct{}
 
 func (tooManyScansError) Error() string {
-	return "it has too many index queries and watches that must read past large values: send fewer at a time"
+	return "it has too many queries and watches that must read past large values: send fewer at a time"
 }
 
 // Outcome classifies the error for package quorum.

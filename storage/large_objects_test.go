@@ -237,6 +237,17 @@ func TestIndexScansBesideALargeHintAreLimited(t *testing.T) {
 	})
 }
 
+func TestListingsBesideLargeMetadataAreLimited(t *testing.T) {
+	withUncachedStore(t, func(t *testing.T, s *Store) {
+		mustPut(t, s, person(1), "1")
+		storeLargeValue := func() { require.NoError(t, s.PutMeta("layout", make([]byte, largeObject))) }
+		assertScanIsLimited(t, s, storeLargeValue, func() error {
+			lastPartition := s.db.partitionCount() - 1
+			return s.Listing().Range("people", lastPartition, "", "\xff", false, func(int, string, vclock.State) bool { return true })
+		})
+	})
+}
+
 func TestLargeHintsAreLimited(t *testing.T) {
 	withUncachedStore(t, func(t *testing.T, s *Store) {
 		require.NoError(t, s.hints.AddHint("n2", testKey(0), encodedVersion(1, largeObject)))

@@ -782,9 +782,11 @@ func TestScanOverrun(t *testing.T) {
 		defer stop(t, db)
 
 		for _, space := range []byte("cfi") {
+			lastName := rapid.SampledFrom([]byte{1, 16, 0xff}).Draw(t, "last name")
+			keys := util.Range{Start: []byte{space, 0}, Limit: []byte{space, lastName, 0}}
 			var before, after leveldb.DBStats
 			require.NoError(t, db.Stats(&before))
-			iter := db.NewIterator(&util.Range{Start: []byte{space, 0}, Limit: []byte{space, 0xff, 0xff}}, nil)
+			iter := db.NewIterator(&keys, nil)
 			for iter.Next() {
 			}
 			require.NoError(t, iter.Error())
@@ -792,7 +794,14 @@ func TestScanOverrun(t *testing.T) {
 			require.NoError(t, db.Stats(&after))
 
 			largeBlocks := int(after.IORead-before.IORead) / large
-			require.Equal(t, largeBlocks, db.ScanOverrun(space, large)/large, "large blocks in a scan of %q", space)
+			predicted := db.ScanOverrun(keys, large) / large
+			require.GreaterOrEqual(t, predicted, largeBlocks, "large blocks in a scan of %q", keys)
+
+			skippedTables := 0
+			if lastName < 0xff { // in each level but 0, one table can begin after the range, in its key space
+				skippedTables = len(after.LevelSizes) - 1
+			}
+			require.LessOrEqual(t, predicted, largeBlocks+skippedTables, "large blocks in a scan of %q", keys)
 		}
 	})
 }

@@ -33,8 +33,9 @@ type tableReader struct {
 // spaceStart is the first block whose key in the table's index begins with a byte. That key is at or after the
 // block's last record, and may be shortened to a byte between two key spaces. An iterator uses the same keys.
 type spaceStart struct {
-	space byte
-	block disk.BlockHandle
+	space    byte
+	block    disk.BlockHandle
+	previous []byte // the key of the block before it, if there is one
 }
 
 // record is the newest record of a key in a table. The zero record means that there is none.
@@ -106,7 +107,7 @@ func (r *tableReader) readIndex(index disk.BlockHandle, space byte) error {
 	}
 	bounds := []uint64{}
 	offsets := []uint32{0}
-	var previousSpace byte
+	var previous []byte
 	var previousEnd uint64
 	entries := buffer.iterate(block)
 	for entries.next() {
@@ -116,14 +117,14 @@ func (r *tableReader) readIndex(index disk.BlockHandle, space byte) error {
 		}
 		end := handle.Offset + handle.Len + disk.TrailerLen
 		limit := disk.UserKey(entries.key)
-		if previousSpace <= space { // the previous block has not ended beyond the key space
+		if spaceOf(previous) <= space { // the previous block has not ended beyond the key space
 			bounds = append(bounds, keyPosition(space, limit))
 			offsets = append(offsets, uint32(end))
 		}
-		if spaceOf(limit) > previousSpace {
-			r.spaceStarts = append(r.spaceStarts, spaceStart{spaceOf(limit), handle})
-			previousSpace = spaceOf(limit)
+		if spaceOf(limit) > spaceOf(previous) {
+			r.spaceStarts = append(r.spaceStarts, spaceStart{spaceOf(limit), handle, bytes.Clone(previous)})
 		}
+		previous = append(previous[:0], limit...)
 		previousEnd = end
 	}
 	r.upperBounds = slices.Clone(bounds)

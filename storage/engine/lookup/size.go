@@ -1,8 +1,11 @@
 package lookup
 
 import (
+	"bytes"
 	"encoding/binary"
 	"slices"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
 // minTrackedSize is the size in bytes from which write filters record the size of a value.
@@ -89,13 +92,14 @@ func (r *tableReader) blockSize(offset, stored uint64, negligible int) (int, err
 	return max(int(stored), int(min(declared, stored*maxCompression))), nil
 }
 
-// ScanOverrun returns how many bytes an iterator over a key space would load from the key spaces after
-// it, with the current tables. The iterator holds one block of each table that it searches, and the
-// block at the end of its range may contain the next record of that table. One over a part of the key
-// space may load less. Blocks below negligible bytes may be left out.
+// ScanOverrun returns how many bytes an iterator over a range of one key space may load from the key
+// spaces after it, with the current tables. The iterator holds one block of each table that it searches,
+// and the block at the end of its range may contain the next record of that table. Blocks below
+// negligible bytes may be left out.
 //
 // If a table cannot be read, its file size counts. Reporting the error is left to the iterator.
-func (db *DB) ScanOverrun(space byte, negligible int) (size int) {
+func (db *DB) ScanOverrun(keys util.Range, negligible int) (size int) {
+	space := spaceOf(keys.Start)
 	current := db.view.Load()
 	if current == nil {
 		return 0
@@ -109,7 +113,7 @@ func (db *DB) ScanOverrun(space byte, negligible int) (size int) {
 			inTable := 0
 			reader, err := db.tables.getOrOpenReader(s.table)
 			if err == nil {
-				inTable, err = reader.scanOverrun(space, negligible)
+				inTable, err = reader.scanOverrun(keys, negligible)
 			}
 			if err != nil {
 				inTable = int(s.size)
@@ -120,12 +124,16 @@ func (db *DB) ScanOverrun(space byte, negligible int) (size int) {
 	return size
 }
 
-// scanOverrun returns the uncompressed size of the first block that extends beyond a key space.
-func (r *tableReader) scanOverrun(space byte, negligible int) (int, error) {
-	for _, start := range r.spaceStarts {
-		if start.space > space {
-			return r.blockSize(start.block.Offset, start.block.Len, negligible)
-		}
+// scanOverrun returns the uncompressed size of the first block that extends beyond the key space of a
+// range, or 0 if the range ends in an earlier block.
+func (r *tableReader) scanOverrun(keys util.Range, negligible int) (int, error) {
+	i := slices.IndexFunc(r.spaceStarts, func(start spaceStart) bool { return start.space > spaceOf(keys.Start) })
+	if i < 0 {
+		return 0, nil
 	}
-	return 0, nil
+	next := r.spaceStarts[i]
+	if bytes.Compare(keys.Limit, next.previous) <= 0 {
+		return 0, nil
+	}
+	return r.blockSize(next.block.Offset, next.block.Len, negligible)
 }
