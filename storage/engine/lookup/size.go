@@ -95,7 +95,7 @@ func (r *tableReader) blockSize(offset, stored uint64, negligible int) (int, err
 // ScanOverrun returns how many bytes an iterator over a range of one key space may load from the key
 // spaces after it, with the current tables. The iterator holds one block of each table that it searches,
 // and the block at the end of its range may contain the next record of that table. Blocks below
-// negligible bytes may be left out.
+// negligible bytes may be left out. Both bounds of the range must be set.
 //
 // If a table cannot be read, its file size counts. Reporting the error is left to the iterator.
 func (db *DB) ScanOverrun(keys util.Range, negligible int) (size int) {
