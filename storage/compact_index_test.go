@@ -9,20 +9,25 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
 )
 
-// delayFirstRead delays the first read of a file during work.
-func (x rawIndex) delayFirstRead(delay time.Duration, work func()) {
-	var delayed atomic.Bool
+// delayScan delays the first block that scan reads from a range. The reads for its reservation come before that.
+func (x rawIndex) delayScan(keys util.Range, delay time.Duration, scan func()) {
+	measure := func() { x.db.ScanOverrun(keys, largeObject) }
+	measure() // opens the tables
+	firstOfScan := int64(x.countReads(measure)) + 1
+
+	var reads atomic.Int64
 	defer x.files.Inject(func(op memdisk.Op, _ storage.FileDesc) error {
-		if op == memdisk.OpRead && !delayed.Swap(true) {
+		if op == memdisk.OpRead && reads.Add(1) == firstOfScan {
 			time.Sleep(delay)
 		}
 		return nil
 	})()
-	work()
+	scan()
 }
 
 // Deleted entries beyond the reach of the scan cache are compacted, but only if that is worth its cost.
@@ -59,7 +64,7 @@ func TestSlowRangeIsCompacted(t *testing.T) {
 					require.Len(t, jobs, waiting)
 				}
 				for range 3 {
-					index.delayFirstRead(waiting*test.perEntry, poll)
+					index.delayScan(rawRange("a", "z"), waiting*test.perEntry, poll)
 				}
 				before := index.countReads(poll)
 				require.NoError(t, index.PutMeta("other", make([]byte, test.written)))
