@@ -289,7 +289,7 @@ func (d *database) putSynced(dbKey, value []byte) error {
 	if len(value) == 0 {
 		batch.Delete(dbKey)
 	} else {
-		batch.Put(dbKey, bytes.Clone(value))
+		putWithPadding(&batch, dbKey, bytes.Clone(value))
 	}
 	return d.writeSynced(&batch)
 }

@@ -149,7 +149,7 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 	}
 
 	var batch leveldb.Batch
-	batch.Put(dbKey, newHint)
+	putWithPadding(&batch, dbKey, newHint)
 	if incoming != nil { // the hint may be the only trace of the key, and is deleted on delivery
 		putHadKeysMarker(&batch, key.Bucket)
 	}

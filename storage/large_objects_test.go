@@ -9,10 +9,12 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -186,7 +188,7 @@ func TestLargeReadsAreLimited(t *testing.T) {
 	})
 }
 
-// assertScanIsLimited checks that a scan needs memory once a large value follows its range, and not before.
+// assertScanIsLimited checks that a scan needs memory only if a large value follows its range without padding.
 func assertScanIsLimited(t *testing.T, s *Store, storeLargeValue func(), scan func() error) {
 	t.Helper()
 	limit := s.db.largeScans
@@ -195,6 +197,14 @@ func assertScanIsLimited(t *testing.T, s *Store, storeLargeValue func(), scan fu
 	require.NoError(t, scan(), "without a large value")
 
 	storeLargeValue()
+	require.NoError(t, s.db.CompactRange(util.Range{}))
+	require.NoError(t, scan(), "with padding before the large value")
+	s.db.scans = scanCache{} // it would answer the third scan of an index
+
+	synctest.Wait() // the snapshots that the store takes after a start would keep the padding
+	for _, space := range []byte{record.SpaceData, record.SpaceHint, record.SpaceCallerMetadata} {
+		require.NoError(t, s.db.putSynced(record.PaddingKey(space), nil))
+	}
 	require.NoError(t, s.db.CompactRange(util.Range{}))
 	started := time.Now()
 	require.ErrorIs(t, scan(), tooManyScansError{})
@@ -245,6 +255,61 @@ func TestListingsBesideLargeMetadataAreLimited(t *testing.T) {
 			lastPartition := s.db.partitionCount() - 1
 			return s.Listing().Range("people", lastPartition, "", "\xff", false, func(int, string, vclock.State) bool { return true })
 		})
+	})
+}
+
+// In level 0, a scan searches every table, even one that has nothing but a large value after its range.
+func TestScansLoadNoLargeValuesFromLevelZero(t *testing.T) {
+	large := encodedVersion(1, largeObject)
+	for name, storeLargeValue := range map[string]func(s *Store, key ring.Key) error{
+		"object":   func(s *Store, key ring.Key) error { return s.Merge(key, large) },
+		"hint":     func(s *Store, key ring.Key) error { return s.hints.AddHint("n2", key, large) },
+		"metadata": func(s *Store, key ring.Key) error { return s.PutMeta(key.Name, large) },
+		"object in a batch": func(s *Store, key ring.Key) error {
+			writes := []Write{{Key: key, Object: large}}
+			s.WriteAll(writes)
+			return writes[0].Err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cfg := small(t, memdisk.New())
+				cfg.WriteBuffer = largeObject // each value fills a memtable
+				s := mustOpen(t, cfg)
+				defer time.Sleep(time.Minute) // goleveldb leaves a goroutine for a while
+				defer mustClose(t, s)
+				for i := range 3 {
+					require.NoError(t, storeLargeValue(s, testKey(i)))
+					time.Sleep(time.Second) // the memtable is flushed
+				}
+				var stats leveldb.DBStats
+				require.NoError(t, s.db.Stats(&stats))
+				require.GreaterOrEqual(t, stats.LevelTablesCounts[0], 3, "tables in level 0")
+
+				for _, keys := range []*util.Range{
+					record.LogRange(7, record.LogChanges, 0, math.MaxInt64),
+					record.KeySpaceRange(record.SpaceFields),
+					record.KeySpaceRange(record.SpaceListing),
+				} {
+					assert.Less(t, s.db.ScanOverrun(*keys, largeObject), largeObject, "bytes loaded after %q", keys.Limit)
+				}
+			})
+		})
+	}
+}
+
+func TestPaddingIsNotTakenForAChangeLog(t *testing.T) {
+	withLoggedStore(t, func(t *testing.T, s *loggedStore) {
+		mustPut(t, s.Store, ring.NewKey("b", "a"), strings.Repeat("x", largeObject))
+		require.NoError(t, s.db.syncAndWait())
+		s.losePower()
+		s.maintain()
+
+		key := record.PaddingKey(record.SpaceData)
+		value, err := s.db.readRecord(key)
+		require.NoError(t, err)
+		assert.Equal(t, tableBlockSize, len(value), "bytes of padding after unused logs were deleted")
+		assert.NoError(t, record.Validate(key, value), "a scrub would report corruption")
 	})
 }
 
