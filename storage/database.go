@@ -58,6 +58,8 @@ type database struct {
 	largeScans    loadLimiter
 	blindRewrites blindRewrites
 
+	paddedJournal atomic.Int64 // number of the newest journal that has padding; see padNewMemtable
+
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
 	partitions atomic.Int64
 
@@ -305,6 +307,7 @@ func (d *database) writeWithOptions(batch *leveldb.Batch, options *opt.WriteOpti
 	if d.disk.TakeSyncRecordDue() {
 		recovery.PutSyncRecord(batch, d.disk)
 	}
+	d.padNewMemtable(batch)
 
 	d.disk.BeginWrite()
 	d.scans.beginWrite(batch)

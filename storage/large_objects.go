@@ -5,11 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/semaphore"
-
-	"github.com/rondodb/rondo/storage/record"
 )
 
 // A tiny request can make the store load a large object or hint: a delete, a new sibling, or a read by another
@@ -48,29 +45,13 @@ func (l loadLimiter) release(reserved int64) {
 	}
 }
 
-// padding fills a block of a table. It is never modified.
-var padding [tableBlockSize]byte
-
-// putWithPadding adds a record whose value may be large to a batch.
-//
-// A scan loads the whole block in which its range ends, from every table. The objects follow the change logs, the
-// hints follow the field indexes, and the cluster's layout follows the listing index. So a scan of a few names could
-// load one of the largest values from each table. A padding record before the value's key space ends that block
-// first. It is in the same batch, and therefore in the same table of level 0.
-func putWithPadding(batch *leveldb.Batch, dbKey, value []byte) {
-	if len(value) >= largeObject {
-		batch.Put(record.PaddingKey(dbKey[0]), padding[:])
-	}
-	batch.Put(dbKey, value)
-}
-
 // maxScanDelay is how long a scan waits for memory. Scans that need all of it run one at a time, so without this
 // limit, the queue of a burst would outlast its requests by minutes.
 const maxScanDelay = time.Second
 
-// reserveScan waits until a range may be scanned. It needs memory only for tables that lack the padding of
-// putWithPadding: a compaction can move that to another level than the large value, and earlier builds wrote none.
-// The caller must pass the result to largeScans.release. After an error, nothing is reserved.
+// reserveScan waits until a range may be scanned. It needs memory only for tables that lack padding, such as those of
+// formats before 11; see padding.go. The caller must pass the result to largeScans.release. After an error, nothing
+// is reserved.
 func (d *database) reserveScan(keys util.Range) (reserved int64, _ error) {
 	size := d.ScanOverrun(keys, largeObject)
 	if size < largeObject {

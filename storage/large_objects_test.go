@@ -199,10 +199,11 @@ func assertScanIsLimited(t *testing.T, s *Store, storeLargeValue func(), scan fu
 	storeLargeValue()
 	require.NoError(t, s.db.CompactRange(util.Range{}))
 	require.NoError(t, scan(), "with padding before the large value")
-	s.db.scans = scanCache{} // it would answer the third scan of an index
+	s.db.scans = scanCache{} // the cache would otherwise answer the next scan
 
 	synctest.Wait() // the snapshots that the store takes after a start would keep the padding
-	for _, space := range []byte{record.SpaceData, record.SpaceHint, record.SpaceCallerMetadata} {
+	require.NoError(t, s.db.writeSynced(new(leveldb.Batch)), "the first write to a memtable adds padding")
+	for _, space := range record.PaddedSpaces {
 		require.NoError(t, s.db.putSynced(record.PaddingKey(space), nil))
 	}
 	require.NoError(t, s.db.CompactRange(util.Range{}))
@@ -255,61 +256,6 @@ func TestListingsBesideLargeMetadataAreLimited(t *testing.T) {
 			lastPartition := s.db.partitionCount() - 1
 			return s.Listing().Range("people", lastPartition, "", "\xff", false, func(int, string, vclock.State) bool { return true })
 		})
-	})
-}
-
-// In level 0, a scan searches every table, even one that has nothing but a large value after its range.
-func TestScansLoadNoLargeValuesFromLevelZero(t *testing.T) {
-	large := encodedVersion(1, largeObject)
-	for name, storeLargeValue := range map[string]func(s *Store, key ring.Key) error{
-		"object":   func(s *Store, key ring.Key) error { return s.Merge(key, large) },
-		"hint":     func(s *Store, key ring.Key) error { return s.hints.AddHint("n2", key, large) },
-		"metadata": func(s *Store, key ring.Key) error { return s.PutMeta(key.Name, large) },
-		"object in a batch": func(s *Store, key ring.Key) error {
-			writes := []Write{{Key: key, Object: large}}
-			s.WriteAll(writes)
-			return writes[0].Err
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				cfg := small(t, memdisk.New())
-				cfg.WriteBuffer = largeObject // each value fills a memtable
-				s := mustOpen(t, cfg)
-				defer time.Sleep(time.Minute) // goleveldb leaves a goroutine for a while
-				defer mustClose(t, s)
-				for i := range 3 {
-					require.NoError(t, storeLargeValue(s, testKey(i)))
-					time.Sleep(time.Second) // the memtable is flushed
-				}
-				var stats leveldb.DBStats
-				require.NoError(t, s.db.Stats(&stats))
-				require.GreaterOrEqual(t, stats.LevelTablesCounts[0], 3, "tables in level 0")
-
-				for _, keys := range []*util.Range{
-					record.LogRange(7, record.LogChanges, 0, math.MaxInt64),
-					record.KeySpaceRange(record.SpaceFields),
-					record.KeySpaceRange(record.SpaceListing),
-				} {
-					assert.Less(t, s.db.ScanOverrun(*keys, largeObject), largeObject, "bytes loaded after %q", keys.Limit)
-				}
-			})
-		})
-	}
-}
-
-func TestPaddingIsNotTakenForAChangeLog(t *testing.T) {
-	withLoggedStore(t, func(t *testing.T, s *loggedStore) {
-		mustPut(t, s.Store, ring.NewKey("b", "a"), strings.Repeat("x", largeObject))
-		require.NoError(t, s.db.syncAndWait())
-		s.losePower()
-		s.maintain()
-
-		key := record.PaddingKey(record.SpaceData)
-		value, err := s.db.readRecord(key)
-		require.NoError(t, err)
-		assert.Equal(t, tableBlockSize, len(value), "bytes of padding after unused logs were deleted")
-		assert.NoError(t, record.Validate(key, value), "a scrub would report corruption")
 	})
 }
 
