@@ -61,10 +61,10 @@ var divergedRows = []row{
 	{"lww-get-all", "get", "lww", "GET /v1/kv/lww/$key?r=all", "", returnsValues},
 }
 
-// hintedRows read no large value, but the store keeps the hints next to the index that they scan. Each client has
-// its own range, so that they share no cached result. The store's limit on such scans has no shares for users.
+// hintedRows scan the index that precedes the hints, so padding must keep the hints out of the blocks that they load.
+// Each client has its own range, so that they share no cached result.
 var hintedRows = []row{
-	{"index-beside-hints", "list", "sloppy", "GET /v1/kv/light?by=t&is=$client", "", needsAdmin | unshared},
+	{"index-beside-hints", "list", "sloppy", "GET /v1/kv/light?by=t&is=$client", "", needsAdmin},
 }
 
 // TestDegraded has a subtest SIZE/CONDITION/ROW for each cell.
