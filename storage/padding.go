@@ -14,6 +14,9 @@ import (
 // less than about 200 MiB have such memtables.
 const minPaddedMemtable = 256 << 10
 
+// memtablePaddingBytes is more than padNewMemtable adds to a batch.
+const memtablePaddingBytes = int64(len(record.PaddedSpaces)+1) * tableBlockSize
+
 // padding fills a block of a table. It is never modified.
 var padding [tableBlockSize]byte
 
@@ -36,6 +39,10 @@ func (d *database) padNewMemtable(batch *leveldb.Batch) {
 		return
 	}
 	if len(batch.Dump()) >= largeObject || d.backlog.memtableBytes < minPaddedMemtable {
+		return
+	}
+	// A table with padding overlaps all of level 1, so even that of an idle store would need much space to compact.
+	if d.volume.isLow() {
 		return
 	}
 	d.paddedJournal.Store(journal) // concurrent batches may all be padded, which is harmless

@@ -96,6 +96,42 @@ func TestMemtableIsPaddedOnce(t *testing.T) {
 	})
 }
 
+func TestMemtableIsNotPaddedWhileSpaceIsLow(t *testing.T) {
+	cfg := small(t, memdisk.New())
+	cfg.WriteBuffer = 2 << 20
+	cfg.measureVolume = func() (free, total int64, err error) { return 14 << 20, 1 << 30, nil }
+	s := mustOpen(t, cfg)
+	defer mustClose(t, s)
+
+	found, err := s.db.hasPrefix(record.PaddingKey(record.SpaceData))
+	require.NoError(t, err)
+	assert.False(t, found, "the store has written padding")
+}
+
+// A node reopens its store when the probe succeeds. Under a quota, the volume does not look full.
+func TestProbeLeavesRoomForPadding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := memdisk.New()
+		cfg := small(t, disk)
+		cfg.WriteBuffer = 2 << 20
+		cfg.measureVolume = func() (free, total int64, err error) { return 1 << 29, 1 << 30, nil }
+		s := mustOpen(t, cfg)
+		defer time.Sleep(time.Minute) // goleveldb leaves a goroutine for a while
+		require.NoError(t, s.db.CompactRange(util.Range{}), "this empties the journal")
+		synctest.Wait()
+
+		disk.SetCapacity(disk.Used())
+		_, err := put(s, testKey(0), "refused")
+		require.Error(t, err)
+		for free := int64(0); s.Space().ProbeSpace() != nil; free += 1 << 10 {
+			require.Less(t, free, int64(1<<20), "the probe still fails")
+			disk.SetCapacity(disk.Used() + free)
+		}
+		_ = s.Close() // it reports the failed write
+		mustClose(t, mustOpen(t, cfg))
+	})
+}
+
 func TestPaddingIsNotTakenForAChangeLog(t *testing.T) {
 	withLoggedStore(t, func(t *testing.T, s *loggedStore) {
 		mustPut(t, s.Store, ring.NewKey("b", "a"), strings.Repeat("x", largeObject))

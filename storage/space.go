@@ -47,16 +47,17 @@ func (d *DiskSpace) CheckRoom(isDelete bool) error {
 	return d.volume.checkRoomForClientWrite()
 }
 
-// ProbeSpace writes a test file as large as the journals, and returns nil if that succeeds. The next
-// Open needs that much space before it deletes what compactions have left behind. The error wraps
-// ErrFull if the volume is full. Any other error may mean that a quota or the inodes are exhausted.
+// ProbeSpace writes a test file as large as the journals and the padding of a new one, and returns nil
+// if that succeeds. The next Open needs that much space before it deletes what compactions have left
+// behind. The error wraps ErrFull if the volume is full. Any other error may mean that a quota or the
+// inodes are exhausted.
 func (d *DiskSpace) ProbeSpace() error {
 	if !d.db.refs.acquire() {
 		return ErrClosed
 	}
 	defer d.db.refs.release()
 
-	if err := d.writeTestFile(d.db.disk.JournalBytes() + 1); err != nil {
+	if err := d.writeTestFile(d.db.disk.JournalBytes() + memtablePaddingBytes); err != nil {
 		return cmp.Or(d.volume.checkRoomForClientWrite(), fmt.Errorf("write test file: %w", err))
 	}
 	return nil
