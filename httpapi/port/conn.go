@@ -55,6 +55,7 @@ type Conn struct {
 	// These belong to headerBudget.
 	charged       atomic.Int64  // bytes
 	budgetElement *list.Element // nil if nothing is charged
+	overBudget    bool          // the connection was evicted
 }
 
 // BeginRequest must be called when net/http passes a request to its handler. contentLength is negative

@@ -19,7 +19,7 @@ const defaultHeaderMemory = 64 << 20
 type headerBudget struct {
 	config *Config
 
-	mu          sync.Mutex // guards the fields below, Conn.budgetElement, and changes of Conn.charged
+	mu          sync.Mutex // guards the fields below, Conn.budgetElement, Conn.overBudget, and changes of Conn.charged
 	conns       list.List  // of *Conn, in the order of their first charge
 	total       int64      // the sum of their charges, in bytes
 	lastWarning time.Time
@@ -35,7 +35,8 @@ func (b *headerBudget) charge(conn *Conn, cost int64) {
 func (b *headerBudget) raiseAndEvict(conn *Conn, cost int64) (evicted []*Conn) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if cost <= conn.charged.Load() {
+	// The failing read of an evicted connection would otherwise evict the next one, and so on.
+	if conn.overBudget || cost <= conn.charged.Load() {
 		return nil
 	}
 	if conn.budgetElement == nil {
@@ -46,6 +47,7 @@ func (b *headerBudget) raiseAndEvict(conn *Conn, cost int64) (evicted []*Conn) {
 	for b.total > b.config.HeaderMemory {
 		oldest := b.conns.Front().Value.(*Conn)
 		b.unlink(oldest)
+		oldest.overBudget = true
 		evicted = append(evicted, oldest)
 	}
 	if len(evicted) > 0 && time.Since(b.lastWarning) > time.Minute {

@@ -32,6 +32,18 @@ func newSecret(t *testing.T) *secret.Secret {
 	return s
 }
 
+// The read that an eviction interrupts reports its cost once more. That must not evict the next connection.
+func TestEvictedConnectionIsNotChargedAgain(t *testing.T) {
+	const cost = 100
+	p := New(Config{HeaderMemory: cost, Logger: slog.New(slog.DiscardHandler)})
+	older := &Conn{Conn: new(net.TCPConn), port: p}
+	newer := &Conn{Conn: new(net.TCPConn), port: p}
+	require.Empty(t, p.headers.raiseAndEvict(older, cost))
+	require.Equal(t, []*Conn{older}, p.headers.raiseAndEvict(newer, cost))
+
+	assert.Empty(t, p.headers.raiseAndEvict(older, cost), "evicted connections")
+}
+
 // Error responses of net/http are rewritten, but the output of a handler is not.
 func TestReplace(t *testing.T) {
 	p := New(Config{RewriteError: func([]byte) []byte { return []byte("other") }})
