@@ -31,6 +31,7 @@ type agent struct {
 
 	list       atomic.Pointer[memberlist.Memberlist] // nil before Open
 	updateMu   pacing.Mutex                          // serializes memberlist.UpdateNode
+	hasLeft    bool                                  // set before memberlist.Leave; guarded by updateMu
 	shutdownMu pacing.Mutex                          // serializes memberlist's Leave and Shutdown
 
 	announce   pacing.Signal // wakes announceLoop: this node's metadata has changed

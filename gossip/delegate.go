@@ -18,6 +18,7 @@ var (
 	errOtherRing = errors.New("it belongs to another ring with the same cluster name")
 	errExcluded  = errors.New("a forced failover has excluded it")
 	errNotAnID   = errors.New("its name is not a node id")
+	errStarting  = errors.New("it is an earlier process of this node, which is still starting")
 )
 
 // NodeMeta returns this node's encoded metadata, with random padding.
@@ -70,7 +71,7 @@ func (d *delegate) MergeRemoteState(b []byte, join bool) {
 // metadata, nodes that a forced failover has excluded, and nodes of another ring.
 func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name == string(d.config.Self) {
-		return nil
+		return d.admitOwnID(n)
 	}
 	id := ring.NodeID(n.Name)
 	if !id.Valid() {
@@ -83,6 +84,18 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	}
 
 	return d.table.admitNode(n, &announced)
+}
+
+// admitOwnID rejects other processes with this node's id until memberlist has started. memberlist listens before
+// it registers its own node. If it refutes such a process meanwhile, the registration can be ignored as outdated.
+func (d *delegate) admitOwnID(n *memberlist.Node) error {
+	if d.list.Load() != nil {
+		return nil
+	}
+	if announced, err := decodeMeta(n.Meta); err == nil && announced.Process != d.processID {
+		return errStarting
+	}
+	return nil
 }
 
 // logUndecodableMeta logs, once for each node, why its metadata cannot be decoded.

@@ -193,6 +193,9 @@ func (m *Membership) Leave(timeout time.Duration) error {
 	if err := m.gossipOwnMeta(timeout / 2); err != nil {
 		m.log.Debug("other nodes may not know yet that this node is draining", "reason", err)
 	}
+	m.updateMu.Lock()
+	m.hasLeft = true
+	m.updateMu.Unlock()
 	if err := list.Leave(timeout / 2); err != nil {
 		m.log.Info("no peer received the leave message; failure detection will remove this node", "reason", err)
 	}

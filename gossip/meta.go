@@ -252,5 +252,8 @@ var announceRepeatDelays = [...]time.Duration{300 * time.Millisecond, 700 * time
 func (a *agent) gossipOwnMeta(timeout time.Duration) error {
 	a.updateMu.Lock()
 	defer a.updateMu.Unlock()
+	if a.hasLeft {
+		return nil // memberlist would ignore the update, or panic once it has forgotten this node
+	}
 	return a.list.Load().UpdateNode(timeout)
 }

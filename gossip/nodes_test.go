@@ -13,11 +13,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/peer/rpc"
 )
 
 func TestLongPartitionHeals(t *testing.T) {
@@ -240,6 +242,36 @@ func TestLeaveIsAnnouncedAtOnce(t *testing.T) {
 		if n, _ := hosts[0].Node(testID(3)); n.Draining {
 			t.Error("still draining")
 		}
+	})
+}
+
+// memberlist forgets even its own node some time after that has left, and would then panic in an update.
+func TestMetadataChangesLongAfterLeaving(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		leaving := c.formed()[2]
+		require.NoError(t, leaving.Leave(time.Second))
+		time.Sleep(rememberDead + time.Minute)
+		leaving.SetDiskSuspect(true)
+		time.Sleep(time.Second)
+	})
+}
+
+// memberlist listens before it registers its own node. If the previous process came first, the node could remain
+// dead in its own list, be forgotten, and panic in the next update.
+func TestGossipAboutThePreviousProcessIsIgnoredDuringTheStart(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		previous := c.formed()[2]
+		previousNode := *previous.list.Load().LocalNode()
+		previous.kill()
+		config := previous.config
+		config.RPC = rpc.NewMux(config.Self, previous)
+		m, err := New(config)
+		require.NoError(t, err)
+		starting := (*delegate)(m)
+		ownNode := memberlist.Node{Name: previousNode.Name, Meta: starting.NodeMeta(memberlist.MetaMaxSize)}
+
+		assert.ErrorIs(t, starting.NotifyAlive(&previousNode), errStarting)
+		assert.NoError(t, starting.NotifyAlive(&ownNode))
 	})
 }
 
