@@ -21,9 +21,11 @@ func simPlan(seed uint64) []string {
 		p.add("set auto-remove=%v", planAutoRemove)
 	}
 	p.first = p.nodes
+	deliversHints := true
 	switch p.random.IntN(10) {
 	case 0:
 		if !p.changes { // so no node leaves while it stores data for others
+			deliversHints = false
 			p.add("set hints=off") // anti-entropy alone must repair the replicas
 		}
 	case 1, 2:
@@ -47,7 +49,10 @@ func simPlan(seed uint64) []string {
 	}
 	extra := levels
 	if p.random.IntN(3) == 0 {
-		extra += fmt.Sprintf(" sloppy=%d", 10+p.random.IntN(91))
+		percent := 10 + p.random.IntN(91)
+		if deliversHints { // otherwise a write that only fallback replicas have never reaches its owners
+			extra += fmt.Sprintf(" sloppy=%d", percent)
+		}
 	}
 	if p.random.IntN(4) == 0 {
 		extra += " ttl=3s skew=1ms"
