@@ -246,34 +246,41 @@ func fillDisk(t *testing.T, size int) {
 // After a journal write fails on a full disk, earlier writes remain readable. The next start frees
 // the space that it needs.
 func TestFullDisk(t *testing.T) {
-	live := memdisk.New()
-	cfg := small(t, live)
-	cfg.WriteBuffer = 1 << 20
-	s := mustOpen(t, cfg)
-	want := mustPut(t, s, testKey(1), "v")
-	live.SetCapacity(live.Used() + 1000)
-	_, err := put(s, testKey(2), strings.Repeat("v", 2000))
-	assert.ErrorIs(t, err, syscall.ENOSPC, "a write beyond the end")
-	var told interface{ Outcome() string }
-	err = s.Healthy()
-	require.ErrorAs(t, err, &told, "health")
-	assert.Equal(t, "full", told.Outcome(), "health")
-	assert.ErrorIs(t, err, ErrFailed, "health")
-	assert.Equal(t, string(want), string(mustGet(t, s, testKey(1))))
-	assert.Error(t, s.Close(), "closed as if nothing had happened")
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // a goroutine of goleveldb outlives Close
+		live := memdisk.New()
+		cfg := small(t, live)
+		cfg.WriteBuffer = 1 << 20
+		s := mustOpen(t, cfg)
+		want := mustPut(t, s, testKey(1), "v")
 
-	live.SetCapacity(0)
-	unfinished := storage.FileDesc{Type: storage.TypeTable, Num: 1 << 30}
-	w, err := live.Create(unfinished)
-	if err == nil {
-		_, err = w.Write(make([]byte, 1<<20))
-	}
-	err = errors.Join(err, w.Close())
-	require.NoError(t, err)
-	live.SetCapacity(live.Used())
-	s = mustOpen(t, cfg)
-	assert.Equal(t, string(want), string(mustGet(t, s, testKey(1))), "after a restart")
-	mustClose(t, s)
+		// The monitor measures the volume after Open has created a journal. If it saw the full disk, the
+		// store would refuse the write before it reached the journal.
+		synctest.Wait()
+		live.SetCapacity(live.Used() + 1000)
+		_, err := put(s, testKey(2), strings.Repeat("v", 2000))
+		assert.ErrorIs(t, err, syscall.ENOSPC, "a write beyond the end")
+		var told interface{ Outcome() string }
+		err = s.Healthy()
+		require.ErrorAs(t, err, &told, "health")
+		assert.Equal(t, "full", told.Outcome(), "health")
+		assert.ErrorIs(t, err, ErrFailed, "health")
+		assert.Equal(t, string(want), string(mustGet(t, s, testKey(1))))
+		assert.Error(t, s.Close(), "closed as if nothing had happened")
+
+		live.SetCapacity(0)
+		unfinished := storage.FileDesc{Type: storage.TypeTable, Num: 1 << 30}
+		w, err := live.Create(unfinished)
+		if err == nil {
+			_, err = w.Write(make([]byte, 1<<20))
+		}
+		err = errors.Join(err, w.Close())
+		require.NoError(t, err)
+		live.SetCapacity(live.Used())
+		s = mustOpen(t, cfg)
+		assert.Equal(t, string(want), string(mustGet(t, s, testKey(1))), "after a restart")
+		mustClose(t, s)
+	})
 }
 
 // A quota or the inodes can be exhausted while bytes are free. The store cannot be reopened then.
