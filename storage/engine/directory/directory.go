@@ -26,8 +26,9 @@ const (
 	// slots of transactions, format 5 the precedence of restored versions and longer index entries,
 	// format 6 the floor of restored versions and the closed timestamp for hints, format 7 index entries
 	// for counters, arrays and sets, format 8 expiry markers, format 9 index entries for missing fields,
-	// combinations of members and oversized keys, format 10 change logs, and format 11 padding records.
-	Format = 11
+	// combinations of members and oversized keys, format 10 change logs, format 11 padding records, and
+	// format 12 buckets whose dw is independent of their w.
+	Format = 12
 
 	// oldestFormat is the oldest one that still opens. Builds before 0.1.0 have written it.
 	oldestFormat = 3
