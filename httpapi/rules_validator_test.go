@@ -23,8 +23,21 @@ import (
 	"github.com/rondodb/rondo/httpapi/problem"
 )
 
-// The validation library has no decoder for HTML, which the OpenAPI document describes as a string.
-func init() { openapi3filter.RegisterBodyDecoder("text/html", openapi3filter.PlainBodyDecoder) }
+func init() {
+	// The validation library has no decoder for HTML, which the OpenAPI document describes as a string.
+	openapi3filter.RegisterBodyDecoder("text/html", openapi3filter.PlainBodyDecoder)
+	openapi3filter.RegisterBodyDecoder("application/json", decodeJSONBody)
+}
+
+// decodeJSONBody accepts an object that has a field twice, because Rondo returns values unchanged. From
+// Go 1.27 on, the decoder of the validation library does not.
+func decodeJSONBody(body io.Reader, _ http.Header, _ *openapi3.SchemaRef, _ openapi3filter.EncodingFn) (any, error) {
+	decoder := json.NewDecoder(body)
+	decoder.UseNumber()
+	var value any
+	err := decoder.Decode(&value)
+	return value, err
+}
 
 // Validator checks requests and responses against an OpenAPI document. It is safe for concurrent
 // use.
