@@ -117,6 +117,9 @@ func TestHeaderBudget(t *testing.T) {
 					go attack(conns.add(p.Dial()))
 					synctest.Wait()
 				}
+				// An evicted socket is closed at once, but net/http may pause for half a second before it
+				// lets go of a connection with an unread body. No timeout ends a connection this early.
+				time.Sleep(time.Second)
 				kept := s.port.OpenConnections() - len(legitimate)
 				assert.Positive(t, kept, "connections of the attackers")
 				assert.LessOrEqual(t, kept, maxKept, "connections of the attackers")
