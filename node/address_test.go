@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -151,7 +152,7 @@ func TestAdvertiseTakesHostOrAllPorts(t *testing.T) {
 }
 
 // A node that listens on all interfaces starts even if DNS is down, and keeps trying to determine
-// its advertised address.
+// its advertised address. On a machine with only loopback it has none, and must say what to set.
 func TestStartsWithoutNameService(t *testing.T) {
 	const alone = "TEST_IN_OWN_PROCESS" // the test changes global state
 	if os.Getenv(alone) == "" {
@@ -185,14 +186,32 @@ func TestStartsWithoutNameService(t *testing.T) {
 	err := l.setAdvertisedAddresses(ctx)
 	host, _, _ := net.SplitHostPort(l.advertised.http)
 	_, yes := asked.Load("asked")
-	assert.NoError(t, err)
 	assert.True(t, yes, "no other node was asked for the address")
+	if !hasNetwork(t) {
+		assert.ErrorContains(t, err, "set --advertise")
+		l.config.Advertise = "127.0.0.1"
+		require.NoError(t, l.setAdvertisedAddresses(ctx))
+		assert.Equal(t, addresses{"127.0.0.1:7070", "127.0.0.1:7071", "127.0.0.1:7072"}, l.advertised)
+		return
+	}
+	assert.NoError(t, err)
 	assert.NotNil(t, net.ParseIP(host), "%q is not an IP address", host)
 	assert.Equal(t, addresses{host + ":7070", host + ":7071", "127.0.0.1:7072"}, l.advertised)
 	own,
 		fault := sourceAddress(ctx, []string{"seed.rondo.example:7072", host + ":7072"})
 	assert.Equal(t, host, own, "to reach %s it has %q", host, own)
 	assert.NoError(t, fault, "to reach %s it has %q", host, own)
+}
+
+// hasNetwork reports whether this machine has an address at which others could reach it.
+func hasNetwork(t *testing.T) bool {
+	t.Helper()
+	addrs, err := net.InterfaceAddrs()
+	require.NoError(t, err)
+	return slices.ContainsFunc(addrs, func(addr net.Addr) bool {
+		network, ok := addr.(*net.IPNet)
+		return ok && network.IP.IsGlobalUnicast()
+	})
 }
 
 // A node that could not determine its advertised address at startup restarts its components once it
