@@ -36,7 +36,8 @@ func (l Level) String() string {
 }
 
 // Current returns the selected level. It panics if RONDO_EFFORT names no level, so that a typing
-// error cannot pass for a full run.
+// error cannot pass for a full run. Use it only in messages: "make packages" does not repeat a test
+// at a higher level for calling it.
 //
 // It reads the variable on every call, because the go command's test cache records only the
 // variables that are read while tests are running.

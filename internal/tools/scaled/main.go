@@ -1,11 +1,12 @@
 // Command scaled prints a pattern for "go test -run" that matches the tests whose work depends on
-// RONDO_EFFORT. After the quick level has passed, only these need to run again at a higher one.
+// RONDO_EFFORT, and then the directories that have such tests. After the quick level has passed, only
+// these need to run again at a higher one. It prints nothing if there are none.
 //
 //	scaled DIRECTORY...
 //
-// A test depends on the effort if it uses package effort or rapid, whose number of checks is set by
-// the effort, directly or through other declarations in the test files of its directory.
-// Declarations are matched by name alone, so the pattern may match more tests than necessary.
+// A test depends on the effort if it calls one of scalingFunctions, directly or through other
+// declarations in the test files of its directory. Declarations are matched by name alone, so the
+// pattern may match more tests than necessary.
 package main
 
 import (
@@ -20,28 +21,45 @@ import (
 	"strings"
 )
 
+// scalingFunctions do more at a higher effort. effort.Current is not among them: it only names the
+// level, in a message that nearly every test of package node can print.
+var scalingFunctions = []string{"effort.AtLeast", "effort.Pick", "effort.PickNightly", "effort.Require", "rapid.Check", "rapid.MakeCheck"}
+
 func main() {
-	var tests []string
+	var tests, dirs []string
 	for _, dir := range os.Args[1:] {
-		uses, err := namesUsed(dir)
+		found, err := scaledTests(dir)
 		if err != nil {
 			log.Fatal(err)
 		}
-		for name := range dependents(uses, "effort", "rapid") {
-			if strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Fuzz") {
-				tests = append(tests, name)
-			}
+		if len(found) > 0 {
+			tests = append(tests, found...)
+			dirs = append(dirs, dir)
 		}
 	}
-	if len(tests) == 0 {
-		log.Fatal("no test depends on the effort")
+	if len(tests) > 0 {
+		slices.Sort(tests)
+		fmt.Printf("^(%s)$ %s\n", strings.Join(slices.Compact(tests), "|"), strings.Join(dirs, " "))
 	}
-	slices.Sort(tests)
-	fmt.Printf("^(%s)$\n", strings.Join(slices.Compact(tests), "|"))
+}
+
+// scaledTests returns the tests of a directory that depend on the effort.
+func scaledTests(dir string) ([]string, error) {
+	uses, err := namesUsed(dir)
+	if err != nil {
+		return nil, err
+	}
+	var tests []string
+	for name := range dependents(uses, scalingFunctions...) {
+		if strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Fuzz") {
+			tests = append(tests, name)
+		}
+	}
+	return tests, nil
 }
 
 // namesUsed returns the identifiers in each top-level function and variable of a directory's test
-// files.
+// files, including qualified ones such as effort.Pick.
 func namesUsed(dir string) (map[string][]string, error) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
 	if err != nil {
@@ -50,8 +68,13 @@ func namesUsed(dir string) (map[string][]string, error) {
 	uses := map[string][]string{}
 	record := func(name string, declaration ast.Node) {
 		for node := range ast.Preorder(declaration) {
-			if identifier, ok := node.(*ast.Ident); ok {
-				uses[name] = append(uses[name], identifier.Name)
+			switch node := node.(type) {
+			case *ast.Ident:
+				uses[name] = append(uses[name], node.Name)
+			case *ast.SelectorExpr:
+				if qualifier, ok := node.X.(*ast.Ident); ok {
+					uses[name] = append(uses[name], qualifier.Name+"."+node.Sel.Name)
+				}
 			}
 		}
 	}
