@@ -17,7 +17,8 @@ KEYS     ?= 8000000
 BENCH    ?= .
 DURATION ?= 45m
 
-# What stress runs, how often, and its longest pause. 60 runs find a failure rate of 5 % in 95 % of the cases.
+# What stress runs (PACKAGES also limits the target packages), how often, and its longest pause.
+# 60 runs find a failure rate of 5 % in 95 % of the cases.
 PACKAGES ?= ./...
 RUN      ?= .
 TAGS     ?=
@@ -110,14 +111,25 @@ vet: ## check formatting, and run go vet
 	$(GO) vet -tags system,replay ./...
 
 .PHONY: lint
-lint: vet lint-js ## check formatting, go vet, staticcheck, types on macOS and Windows, the Helm chart, JavaScript
+lint: vet lint-new lint-js lint-clients ## vet, lint-new, lint-js and lint-clients; staticcheck, types on macOS and Windows, the Helm chart
 	$(TOOL) staticcheck -tags system,replay ./...
 	$(GO) -C internal/tools run ./typecheck ../.. darwin windows
 	$(GO) -C internal/tools/kubernetes test -count=1 -vet=off .
 	$(GO) -C internal/tools vet ./replay
+	$(GO) -C internal/tools test ./scaled
 	$(GO) -C internal/test/browser vet .
 	$(GO) -C internal/test/dynamodb vet .
 	$(GO) -C internal/test/openapi vet ./...
+
+.PHONY: lint-new
+lint-new: ## lint the files added since the first release; needs the Git history, flake8, eslint, tsc, shellcheck
+	PYTHON='$(PYTHON)' TSC='$(TSC)' internal/tools/lint/new-files
+
+# test/types.ts is a test of the published declarations, which only the compiler can run.
+.PHONY: lint-clients
+lint-clients: ## check the types in the source of the Python and TypeScript clients; needs mypy, python3-httpx, tsc
+	cd client/python && $(PYTHON) -m mypy --strict --cache-dir=/dev/null
+	cd client/typescript && $(TSC) --strict -p . && $(TSC) --strict -p test
 
 .PHONY: lint-js
 lint-js: ## check the console's JavaScript for undefined names, wrong imports and unused code; needs tsc
@@ -133,8 +145,22 @@ lint-workflows: ## check the workflows in .github
 vulncheck: ## report known vulnerabilities in code that Rondo calls; needs vuln.go.dev, or VULNDB=URL
 	$(GO) tool -modfile=internal/tools/vuln/go.mod govulncheck $(if $(VULNDB),-db $(VULNDB)) ./...
 
+# "go list -export" compiles without linking.
+.PHONY: modules
+modules: ## compile the other Go modules, with their tests and tools
+	@for module in $$(find internal -name go.mod -exec dirname {} \;); do \
+		echo "compiling $$module"; \
+		if [ -n "$$($(GO) -C $$module list ./... 2> /dev/null)" ]; then $(GO) -C $$module list -tags system -test -export ./... > /dev/null; fi; \
+		if grep -q '^tool ' $$module/go.mod; then $(GO) -C $$module list -export tool > /dev/null; fi; \
+	done
+
 .PHONY: check
-check: lint test ## lint and the quick tests: run this before each commit
+check: lint test ## lint and the quick tests
+
+.PHONY: check-changed
+check-changed: ## the checks that your changes since origin/main, or BASE=REVISION, can affect: run this before you push
+	@arguments=$$(.ci/changed | .ci/affected); \
+	IFS=$$'\n'; set -x; $(MAKE) $$arguments
 
 ## Test levels
 
@@ -146,16 +172,11 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
-test-system: e2e faults clients conformance dynamodb openapi deploy-test browser burst ## level 3: real processes, faults, containers, releases, the clients, the AWS SDKs, the browser
+test-system: e2e faults upgrade-test clients conformance dynamodb openapi deploy-test browser burst ## level 3: real processes, faults, containers, releases, the clients, the AWS SDKs, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
 	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h RACE_SLOW_TESTS=true SYSTEM_GOMAXPROCS=
-
-.PHONY: upgrade-test
-upgrade-test: RONDO_EFFORT = nightly
-upgrade-test: ## a rolling upgrade from the previous release, under load; needs curl and the Git history
-	$(SYSTEM_TEST) -run '^TestUpgradeFromPreviousRelease$$' ./internal/test/e2e
 
 .PHONY: soak
 soak: ## mixed workloads under faults for DURATION, with results in bin/soak; needs root, ip, nft
@@ -181,12 +202,12 @@ replay replay-check:
 # The tests of package node that simulate whole clusters for many seeds or scripts.
 SIMULATIONS = ^Test(Simulation|FeedMirrors|Fallbacks|FallbacksMatchModel|OversizedKeysMatchModel|Progress|GrayFaults|ReferenceModel|Scripts|Regions|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
-# The pattern of the tests that do more at a higher effort. The others have run in "make test".
-SCALED = $$($(GO) -C internal/tools run ./scaled $$($(GO) list -f '{{.Dir}}' ./...))
-
+# The tests that do no more at a higher effort have run in "make test".
 .PHONY: packages
 packages: ## the tests that do more at full effort, except those of sim and planted
-	$(TEST) -p 3 -run "$(SCALED)" -skip '$(SIMULATIONS)|^TestMutants$$' ./...
+	@directories=$$($(GO) list -f '{{.Dir}}' $(PACKAGES)); \
+	scaled=$$($(GO) -C internal/tools run ./scaled $$directories); \
+	[ -z "$$scaled" ] || $(TEST) -p 3 -skip '$(SIMULATIONS)|^TestMutants$$' -run $$scaled
 
 .PHONY: sim
 sim: ## simulated clusters under faults; SEEDS=N FIRST=K runs other seeds
@@ -195,6 +216,12 @@ sim: ## simulated clusters under faults; SEEDS=N FIRST=K runs other seeds
 .PHONY: planted
 planted: ## check that the tests find every bug in internal/test/mutants
 	$(TEST) ./internal/test/mutants
+
+.PHONY: planted-changed planted-tenth
+planted-changed: ## only the bugs whose description, source file or test has changed
+planted-tenth: ## a tenth of the other bugs, which changes with each commit
+planted-changed planted-tenth:
+	cd internal/test/mutants && $(TEST) -bugs=$(@:planted-%=%)
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
 RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|burst|clients|conformance|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|github.com/rondodb/rondo/ring$$')
@@ -237,14 +264,19 @@ e2e: ## commands, documented examples and ring changes on real processes; needs 
 faults: ## kills, partitions, full disks, power loss, proxies; needs root, ip, tc, nft, mkfs.ext4, nginx, haproxy
 	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 8 ./internal/test/faults
 
+.PHONY: upgrade-test
+upgrade-test: RONDO_EFFORT = nightly
+upgrade-test: ## a rolling upgrade from the previous release, under load; needs curl and the Git history
+	$(SYSTEM_TEST) -run '^TestUpgradeFromPreviousRelease$$' ./internal/test/e2e
+
 .PHONY: burst
 burst: ## bursts of requests on nodes with 1 GiB; needs root. RONDO_EFFORT=nightly runs the whole table, RUN=TestBurst/SIZE/ROW a part
 	$(SYSTEM_TEST) -run '$(value RUN)' ./internal/test/burst $(BURSTFLAGS)
 
 .PHONY: clients
-clients: ## strict type checks and unit tests of the Python and TypeScript clients; needs mypy, python3-httpx, node, tsc
-	cd client/python && $(PYTHON) -m mypy --strict --cache-dir=/dev/null && $(PYTHON) -B -m unittest
-	cd client/typescript && $(TSC) --strict -p . && $(TSC) --strict -p test && node test/client.test.mjs
+clients: ## unit tests of the Python and TypeScript clients; needs python3-httpx, node, tsc
+	cd client/python && $(PYTHON) -B -m unittest
+	cd client/typescript && $(TSC) -p . && for test in test/*.test.mjs; do node "$$test" || exit; done
 
 .PHONY: conformance
 conformance: ## all clients against real nodes; needs the tools of dist and clients, npm, nginx, haproxy, the Python modules in .ci/run

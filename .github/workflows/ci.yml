@@ -27,6 +27,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
+          fetch-depth: 0 # for the changed files, and the previous release
           persist-credentials: false
       - run: .ci/run-in-docker ${{ matrix.stage }}
       - name: Upload the histories and logs of failed simulations
@@ -48,6 +49,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
+          fetch-depth: 0 # for the changed files, and the previous release
           persist-credentials: false
       - run: .ci/run-in-docker --privileged ${{ matrix.stage }}
       - name: Upload the histories and logs of failed simulations

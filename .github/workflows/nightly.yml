@@ -28,8 +28,11 @@ jobs:
             command: make replay SEEDS=100 FIRST="$(date +%s)"
           - name: exactness of replay
             command: make replay-check SEEDS=5 FIRST="$(date +%s)"
-          - name: upgrade
-            command: make upgrade-test
+          - name: planted bugs
+            command: .ci/run-in-docker planted
+          - name: newest Go
+            command: go test ./...
+            go: stable
           - name: bursts
             command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly TIMEOUT=5h
           - name: vulnerabilities
@@ -39,11 +42,10 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # the upgrade test builds the previous release
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # the latest patch release, not the minimum in go.mod
+          go-version: ${{ matrix.go || '1.26' }} # the latest patch release, not the minimum in go.mod
           check-latest: true
       - run: ${{ matrix.command }}
       - name: Upload the histories and logs of failed simulations

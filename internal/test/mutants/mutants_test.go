@@ -4,6 +4,7 @@ package mutants
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"path"
@@ -55,7 +56,7 @@ func parse(text string) (m mutant, ok bool) {
 }
 
 // TestMutants checks that each bug still applies to the source. At full effort it also compiles all
-// of them, disabled, into an overlay of the source, and enables one at a time.
+// of them, disabled, into an overlay of the source, and enables those that -bugs selects, one at a time.
 func TestMutants(t *testing.T) {
 	root, err := filepath.Abs("../../..")
 	require.NoError(t, err)
@@ -78,9 +79,14 @@ func TestMutants(t *testing.T) {
 	if !effort.AtLeast(effort.Full) || t.Failed() {
 		return
 	}
+	selected := selectMutants(t, root, all)
+	fmt.Printf("running %d of %d planted bugs\n", len(selected), len(all))
+	if len(selected) == 0 {
+		return
+	}
 	binaries := t.TempDir()
-	require.NoError(t, o.build(t.Context(), all, binaries))
-	for _, m := range all {
+	require.NoError(t, o.build(t.Context(), selected, binaries))
+	for _, m := range selected {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			run := exec.CommandContext(t.Context(),
