@@ -29,7 +29,6 @@ import (
 )
 
 // TestYearOfBackups runs nightly backups under faults, and compares the location with a model after each.
-// docs/testing.md describes the faults and the checks.
 func TestYearOfBackups(t *testing.T) {
 	race.SkipSlow(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
