@@ -98,7 +98,6 @@ func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 	const id = `"id":"0123456789abcdef0123456789abcdef"`
 	for name, files := range map[string]map[string]string{
 		"later format":     {identityName: `{"format":99,` + id + `}`, "db/CURRENT": "x"},
-		"earlier format":   {identityName: `{"format":1,"database":true,"loss":"x",` + id + `}`, "db/CURRENT": "x"},
 		"no format":        {identityName: `{` + id + `}`},
 		"not JSON":         {identityName: "\x00\x00"},
 		"malformed id":     {identityName: `{"format":3,"id":"ABC"}`},

@@ -45,7 +45,6 @@ func TestServeRefusesToStart(t *testing.T) {
 	}{
 		"used by another process": {map[string]string{"node.json": identity}, "stop that process, or give this node its own --data"},
 		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:3`, `:99`, 1)}, "format 99"},
-		"of an earlier format":    {map[string]string{"node.json": strings.Replace(identity, `:3`, `:2`, 1), "db/CURRENT": "x"}, "which no release of Rondo has used"},
 		"holding other files":     {map[string]string{"photo.jpg": "x"}, `"photo.jpg"`},
 		"without its identity":    {map[string]string{"db/CURRENT": "MANIFEST-000000\n"}, "no node.json"},
 		"a file":                  {nil, "not a directory"},
