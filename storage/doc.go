@@ -30,7 +30,7 @@
 // A Store consists of parts with their own state. Each part uses only parts in lower rows:
 //
 //	Store         store.go, open.go, identity.go, unreadable.go, stats.go: wiring and lifecycle;
-//	              purge.go: deleting dropped buckets
+//	              purge.go: deleting dropped buckets; convert.go: converting format 1
 //	HintStore     hints.go, hint_stats.go: hints for other nodes
 //	TombstoneGC   tombstones.go, timestamps.go, shrink.go: garbage collection, expiry and eviction
 //	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths

@@ -14,7 +14,7 @@ import (
 	"github.com/rondodb/rondo/storage/engine/directory"
 )
 
-// The directory in testdata pins the oldest format: it opens with all its contents, as after a clean
+// The directory in testdata pins format 3: it opens with all its contents, as after a clean
 // shutdown. A change that breaks this test needs a new format.
 func TestOpensPinnedDirectory(t *testing.T) {
 	cfg := Config{

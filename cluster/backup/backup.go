@@ -26,8 +26,8 @@ const (
 	// manifestFormat is the current version of the manifest. Later versions are treated as unreadable.
 	manifestFormat = 3
 
-	// oldestManifestFormat has no sidecars and no removed lines.
-	oldestManifestFormat = 2
+	// bareManifestFormat has no envelope, and so no checksum. Format 2 has no sidecars and no removed lines.
+	bareManifestFormat = 1
 )
 
 // Backup is the manifest of a backup. It is never encrypted.

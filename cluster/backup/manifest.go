@@ -7,6 +7,7 @@ import (
 	"regexp"
 
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/storage/format1"
 )
 
 // The names of the files that belong to backups. Any other file is never read or removed.
@@ -17,7 +18,7 @@ var (
 
 var errNoManifest = errors.New("it is not a manifest")
 
-// manifestEnvelope is the content of a manifest file. All formats must keep it, and the field "format"
+// manifestEnvelope is the content of a manifest file. Later formats must keep it, and the field "format"
 // in Backup, so that every release can tell a later manifest from a damaged one.
 type manifestEnvelope struct {
 	SHA256 string          `json:"sha256"` // of the bytes of Backup
@@ -38,10 +39,10 @@ func decodeManifest(name string, text []byte) (*Backup, error) {
 	if err := json.Unmarshal(text, &e); err != nil {
 		return nil, err
 	}
-	if e.Backup == nil {
-		return nil, errNoManifest
-	}
-	if checksum(e.Backup) != e.SHA256 {
+	isBare := e.Backup == nil
+	if isBare {
+		e.Backup = text
+	} else if checksum(e.Backup) != e.SHA256 {
 		return nil, errChecksum
 	}
 
@@ -52,11 +53,11 @@ func decodeManifest(name string, text []byte) (*Backup, error) {
 	if err := json.Unmarshal(e.Backup, &header); err != nil {
 		return nil, err
 	}
+	if header.Format < bareManifestFormat || isBare != (header.Format == bareManifestFormat) {
+		return nil, errNoManifest
+	}
 	if header.Format > manifestFormat {
 		return nil, fmt.Errorf("%w by this version of rondo: use the later one that wrote it", store.ErrUnreadable)
-	}
-	if header.Format < oldestManifestFormat {
-		return nil, errNoManifest
 	}
 
 	b := &Backup{}
@@ -65,6 +66,13 @@ func decodeManifest(name string, text []byte) (*Backup, error) {
 	}
 	if b.path() != name {
 		return nil, fmt.Errorf("it was renamed from %s", b.path())
+	}
+	if isBare {
+		for _, settings := range b.Buckets {
+			for i, index := range settings.Index {
+				settings.Index[i] = format1.ConvertIndex(index)
+			}
+		}
 	}
 	return b, nil
 }

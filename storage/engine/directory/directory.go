@@ -30,8 +30,9 @@ const (
 	// format 12 buckets whose dw is independent of their w.
 	Format = 12
 
-	// oldestFormat is the oldest one that still opens. Builds before 0.1.0 have written it.
-	oldestFormat = 3
+	// convertingFormat marks a directory whose conversion from format 1 has begun. Builds without that
+	// conversion refuse it, whichever formats they read.
+	convertingFormat = -1
 
 	// maxStarts is the length of Identity.Starts.
 	maxStarts = 16
@@ -184,6 +185,14 @@ func (d *Directory) RecordReadFailure(readErr error) error {
 		return d.RecordCorruption(fmt.Errorf("%w: %w", ErrUnreadable, readErr), false)
 	}
 	return d.UpdateIdentity(func(identity *Identity) { identity.ReadFailures = [2]time.Time{first, now} })
+}
+
+// RecordConversion records that the records of format 1 are about to be converted.
+func (d *Directory) RecordConversion() error {
+	return d.UpdateIdentity(func(identity *Identity) {
+		identity.Format = convertingFormat
+		identity.CleanShutdown = nil // the files are about to change
+	})
 }
 
 // RecordStart assigns a number to a start that has opened the database, and clears CleanShutdown. It

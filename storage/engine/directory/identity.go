@@ -62,6 +62,9 @@ type Identity struct {
 	CopyID uint64 `json:"copy_id,omitempty"`
 }
 
+// HasFormat1 reports whether the database may have records of format 1, which must be converted.
+func (i Identity) HasFormat1() bool { return i.Format == 1 || i.Format == convertingFormat }
+
 // PendingSalvage describes a corrupt database, which must be salvaged instead of opened.
 type PendingSalvage struct {
 	Reason       string `json:"what"`               // the first corruption that was detected
@@ -147,14 +150,12 @@ func checkFormat(path string, content []byte) error {
 		return fmt.Errorf("%w: %s in %s: %w", ErrForeign, identityName, path, err)
 	}
 	switch {
-	case header.Format >= oldestFormat && header.Format <= Format:
-		return nil
-	case header.Format == 0:
+	case header.Format <= 0 && header.Format != convertingFormat:
 		return fmt.Errorf("%w: %s in %s names no format, so it is corrupt or belongs to another program", ErrForeign, identityName, path)
 	case header.Format > Format:
 		return fmt.Errorf("%w: %s has format %d, but this release reads format %d; it is unchanged: start it with the later release that wrote it", ErrForeign, path, header.Format, Format)
 	}
-	return fmt.Errorf("%w: %s has format %d, which no release of Rondo has used; it is unchanged: give the node an empty directory", ErrForeign, path, header.Format)
+	return nil
 }
 
 // checkEmpty returns an error if a directory without node.json has other contents. It then does not

@@ -1,0 +1,63 @@
+package storage
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/rondodb/rondo/storage/format1"
+	"github.com/rondodb/rondo/storage/record"
+)
+
+// convertFormat1 converts all records in place. node.json gets the current format only after they are on
+// disk, so a start that is interrupted leaves the rest to the next one.
+func (s *Store) convertFormat1() error {
+	s.log.Info("converting the data directory from format 1")
+	// A ring that cannot be converted must leave the directory usable for the build that wrote it.
+	err := s.db.scan(record.KeySpaceRange(record.SpaceCallerMetadata), func(dbKey, value []byte) error {
+		_, err := format1.Convert(dbKey, value)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := s.dir.RecordConversion(); err != nil {
+		return err
+	}
+
+	for _, space := range []byte{record.SpaceData, record.SpaceHint, record.SpaceCallerMetadata} {
+		// Each batch has its own scan, because an open one keeps obsolete tables on disk.
+		for rest := record.KeySpaceRange(space); rest.Start != nil; {
+			if rest.Start, err = s.convertBatch(rest); err != nil {
+				return err
+			}
+		}
+	}
+	// Digests have changed, so this has the Merkle trees rebuilt. It also syncs the earlier writes.
+	return s.db.putSynced(record.MetadataKey(record.MetaTreeGeneration), nil)
+}
+
+// convertBatch converts the first records of a range. next is the key at which to go on, or nil at the end.
+func (s *Store) convertBatch(keys *util.Range) (next []byte, err error) {
+	var batch leveldb.Batch
+	err = s.db.scan(keys, func(dbKey, value []byte) error {
+		if len(batch.Dump()) >= s.cfg.WriteBuffer/4 {
+			next = bytes.Clone(dbKey)
+			return errStopScan
+		}
+		converted, err := format1.Convert(dbKey, value)
+		if err != nil {
+			return fmt.Errorf("record %x: %w", dbKey[:min(len(dbKey), 9)], err)
+		}
+		if !bytes.Equal(converted, value) {
+			putWithPadding(&batch, dbKey, converted)
+		}
+		return nil
+	})
+	if err := ignoreStopScan(err); err != nil {
+		return nil, err
+	}
+	return next, s.db.write(&batch)
+}
