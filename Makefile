@@ -85,15 +85,15 @@ screenshots: ## retake docs/console.png and the other pictures of the console; n
 manifests: ## regenerate the Kubernetes manifests from the Helm chart, and the chart's alerts and README
 	$(GO) -C internal/tools/kubernetes run . generate
 
-GOLDEN = internal/test/golden/testdata/$(shell sed -n 's/^const Release = "\(.*\)"$$/\1/p' node/version.go)
+GOLDEN_DATA = internal/test/golden/testdata
+GOLDEN = $(shell sed -n 's/^const Release = "\(.*\)"$$/\1/p' node/version.go)-directory$(shell sed -n 's/^[[:space:]]Format = //p' storage/engine/directory/directory.go)-backup$(shell sed -n 's/^[[:space:]]manifestFormat = //p' cluster/backup/backup.go)
 
 .PHONY: golden
-golden: ## record the formats and interfaces of a new release, which all later builds must keep
-	@if [[ $(notdir $(GOLDEN)) == *-* ]]; then echo "$(notdir $(GOLDEN)) is a prerelease, whose formats may still change: record the golden files with the final release" >&2; exit 1; fi
-	@if [ -e $(GOLDEN) ]; then echo "$(GOLDEN) exists: run make version first, or delete that directory if the release is not tagged yet" >&2; exit 1; fi
+golden: ## record a new release or stored format, which all later builds must keep
+	@if [ -e $(GOLDEN_DATA)/$(GOLDEN) ] || grep -qF ' $(GOLDEN)/' $(GOLDEN_DATA)/SHA256SUMS; then echo "$(GOLDEN) is already recorded, and is never recorded again: raise the format, or run make version" >&2; exit 1; fi
 	@output=$$(mktemp -d); trap 'rm -rf "$$output"' EXIT; \
 	GOLDEN_OUTPUT=$$output $(GO) test -count=1 -vet=off -run '^TestGolden' $$(git ls-files -co --exclude-standard '*golden_test.go' | xargs -n1 dirname | sort -u | sed 's|^|./|'); \
-	mkdir -p $(GOLDEN); cp -R "$$output"/. $(GOLDEN); echo "wrote $(GOLDEN)"
+	cd $(GOLDEN_DATA); mkdir $(GOLDEN); cp -R "$$output"/. $(GOLDEN); sha256sum $(GOLDEN)/*.zip >> SHA256SUMS; echo "wrote $(GOLDEN_DATA)/$(GOLDEN)"
 
 .PHONY: clean
 clean: ## remove what make has built

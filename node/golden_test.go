@@ -42,7 +42,7 @@ func TestGoldenCluster(t *testing.T) {
 	if !t.Run("write", func(t *testing.T) { simulatedAPI(t, func(a *apiTest) { writeGoldenCluster(a, output) }) }) {
 		return
 	}
-	for _, release := range slices.Concat(golden.DevelopmentBuilds(t), golden.Releases(t), []string{output}) {
+	for _, release := range append(golden.DirectoriesWith(t, "cluster.json"), output) {
 		name := filepath.Base(release)
 		t.Run(name+"-directories", func(t *testing.T) { withGoldenFacts(t, release, checkGoldenDirectories) })
 		t.Run(name+"-backups", func(t *testing.T) { withGoldenFacts(t, release, checkGoldenBackups) })

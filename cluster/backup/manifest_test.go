@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/internal/test/golden"
 )
 
 func mustWrite(t *testing.T, keys *table, s *memory, keep string) *Backup {
@@ -62,6 +63,10 @@ func TestManifestChecksum(t *testing.T) {
 			t.Fatalf("a flipped bit in byte %d was not noticed: %s", i, text)
 		}
 	}
+}
+
+func TestEveryFormatHasAGoldenBackup(t *testing.T) {
+	golden.CheckEveryFormat(t, "backups.zip", "plain/backups/*.json", manifestFormat)
 }
 
 // A damaged manifest stops no other backup, and its files stay until it is removed.

@@ -1,6 +1,6 @@
-// Package golden tests backward compatibility, by checking the current build against the data and
-// interfaces recorded for each release. docs/stability.md states what must stay compatible.
-// testdata has one directory for each release:
+// Package golden checks the current build against the data and interfaces that earlier builds have recorded.
+// docs/stability.md states what must stay compatible. testdata has a directory for each release and for each
+// stored format:
 //
 //	cluster.zip     the data directories of a cluster; see node.TestGoldenCluster
 //	cluster.json    what its clients held, such as contexts and passwords, and its Merkle roots
@@ -8,11 +8,13 @@
 //	samples/*.txt   for each package, its encoded messages and records; see Check
 //	interfaces.txt  routes, fields, commands, flags, settings, metrics and exported Go names
 //
-// The directories that are named after a commit have only the first three files; see DevelopmentBuilds.
+// A directory that is named after the commit that wrote it has only the first three files. If that commit ran as
+// a real process, reads.json takes the place of cluster.json; see node.TestOldClustersServeWhatTheyServed.
 //
-// "make golden" writes the directory of a new release. It runs the tests named TestGolden…, in the files
-// named golden_test.go, with the variable GOLDEN_OUTPUT set. The files of a release are never written
-// again: if a test fails, fix the code, or give the format a new version and keep reading the old one.
+// "make golden" writes a new directory, and adds its archives to testdata/SHA256SUMS. It runs the tests named
+// TestGolden…, in the files named golden_test.go, with the variable GOLDEN_OUTPUT set. No archive is ever
+// written again or deleted: if a test fails, fix the code, or give the format a new version and keep reading the
+// old one.
 package golden
 
 import (
@@ -35,14 +37,17 @@ func Releases(t testing.TB) []string {
 	return dirs
 }
 
-// DevelopmentBuilds returns the directories with the data directories and backups of some commits before
-// the first release. They test the code that reads earlier formats, and may be deleted together with it.
-func DevelopmentBuilds(t testing.TB) []string {
-	return []string{
-		filepath.Join(testdata(t), "37241e53"),
-		filepath.Join(testdata(t), "2d072167"),
-		filepath.Join(testdata(t), "500e0a20"),
+// DirectoriesWith returns all directories of testdata that have a file. It fails the test if there are none.
+func DirectoriesWith(t testing.TB, file string) (dirs []string) {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(testdata(t), "*", file))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no golden directory has %s: %v", file, err)
 	}
+	for _, path := range files {
+		dirs = append(dirs, filepath.Dir(path))
+	}
+	return dirs
 }
 
 func testdata(t testing.TB) string {

@@ -8,6 +8,10 @@ import (
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
+func TestEveryFormatHasAGoldenDirectory(t *testing.T) {
+	golden.CheckEveryFormat(t, "cluster.zip", "n1/node.json", Format)
+}
+
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
 	golden.Check(t,
