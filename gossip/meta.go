@@ -58,7 +58,7 @@ type nodeMeta struct {
 	// each. The node uses the first. It is "" if the node has no secret.
 	Secret string `json:"-"`
 
-	Security uint8 `json:"-"` // see Config.Security; 0 if the node does not announce it
+	Security uint8 `json:"-"` // see Config.Security
 }
 
 const (
@@ -164,9 +164,10 @@ func decodeMeta(b []byte) (nodeMeta, error) {
 			return nodeMeta{}, fmt.Errorf("%w: not UTF-8", errMeta)
 		}
 	}
-	if len(rest) > 0 {
-		m.Security = rest[0]
+	if len(rest) == 0 {
+		return nodeMeta{}, fmt.Errorf("%w: truncated", errMeta)
 	}
+	m.Security = rest[0]
 
 	if err := m.validate(); err != nil {
 		return nodeMeta{}, err

@@ -55,7 +55,7 @@ func TestMetaRoundTrip(t *testing.T) {
 		got, err = decodeMeta(later)
 		require.NoError(t, err, "later release")
 		require.Equal(t, want, got, "later release")
-		_, err = decodeMeta(b[:rapid.IntRange(0, len(b)-2).Draw(t, "cut")]) // the last field is optional
+		_, err = decodeMeta(b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")])
 		require.Error(t, err, "a cut description was read")
 	})
 }

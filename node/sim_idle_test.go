@@ -104,7 +104,6 @@ func TestNoYesFromAnOldCheckOfTheMTU(t *testing.T) {
 	})
 }
 
-// A node of an earlier build gives up on a response that has waited for a check of such a link.
 func TestSafeToStopUsesRecentChecksAtOnce(t *testing.T) {
 	const roundTrip = 300 * time.Millisecond
 	withAPI(t, quietCluster, func(t *testing.T, a *apiTest) {
