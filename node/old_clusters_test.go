@@ -112,6 +112,14 @@ func (old *oldCluster) checkDirectories(a *apiTest) {
 	a.wantOldSettings()
 	a.wantFields(a.ok("n3", http.MethodGet, "whoami", "", "Authorization", "Bearer "+old.Password), `{"name":"alice","grants":["read plain/a/","write docs"]}`)
 
+	// New backups go on in the old location.
+	location := old.extractBackups(t)
+	a.rondo(shell.ExitOK, "backed up", "backup", location)
+	target := a.target()
+	target.rondo(shell.ExitOK, "restored", "restore", location)
+	target.do("wait 2s")
+	target.wantOldReads("n1", old.Cluster)
+
 	const addOne = `{"n":{"$add":1}}`
 	assert.True(t, a.ok("n2", http.MethodPatch, "kv/regs/counter", addOne, "Idempotency-Key", old.IdempotencyKey).Replayed)
 	a.ok("n2", http.MethodPatch, "kv/regs/counter", addOne, "If-Match", old.Revision)
@@ -131,8 +139,12 @@ func (old *oldCluster) checkDirectories(a *apiTest) {
 	}
 }
 
+func (old *oldCluster) extractBackups(t *testing.T) string {
+	return filepath.Join(golden.Extract(t, filepath.Join(old.dir, "backups.zip")), "plain")
+}
+
 func (old *oldCluster) checkBackups(a *apiTest) {
-	location := filepath.Join(golden.Extract(a.t, filepath.Join(old.dir, "backups.zip")), "plain")
+	location := old.extractBackups(a.t)
 	a.do("cluster 1")
 	a.rondo(shell.ExitOK, "no damage found", "backup", "verify", location)
 	a.rondo(shell.ExitOK, "restored", "restore", location)
