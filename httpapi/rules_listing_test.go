@@ -194,7 +194,7 @@ func testSettings(c *client) {
 		defaults: defaults,
 		`{"resolve":"lww"}`: `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,` +
 			`"resolve":"lww","ttl":"0s"}`,
-		`{"w":"one"}`: `{"n":3,"r":"quorum","w":1,"dw":1,"sloppy":false,"resolve":"siblings","ttl":"0s"}`,
+		`{"w":"one"}`: `{"n":3,"r":"quorum","w":1,"dw":"quorum","sloppy":false,"resolve":"siblings","ttl":"0s"}`,
 		`{"r":1,"w":"3"}`: `{"n":3,"r":1,"w":3,"dw":"quorum","sloppy":false,"resolve":"siblings",` +
 			`"ttl":"0s"}`,
 		` {"dw" : 0 } `: `{"n":3,"r":"quorum","w":"quorum","dw":0,"sloppy":false,` +

@@ -66,7 +66,7 @@ func TestBucketChecks(t *testing.T) {
 			{N: 3, R: 4, W: 1, DW: 1},
 			{N: 3, R: 1, W: 4, DW: 1},
 			{N: 3, R: 1, W: 1, DW: 2},
-			{N: 3, R: 1, W: 1, DW: request.Quorum},
+			{N: 3, R: 1, W: 1, DW: request.All},
 			{N: 3, R: request.Unset, W: 1, DW: 1},
 			{N: 3, R: request.None, W: 1, DW: 1},
 			{N: 3, R: 1, W: request.None, DW: request.None},

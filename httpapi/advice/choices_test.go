@@ -39,8 +39,8 @@ func TestToleranceAndCommands(t *testing.T) {
 		{oneRegion, linearizable, "none; none; none; none"},
 		{[]ring.Region{{Name: "eu", Members: 1}}, request.DefaultBucket, "none; none; none; 0/0 --dw 0"},
 		{twoRegions, request.DefaultBucket, "5/2 --r one; 1/2 --r local --w local --dw local; 5/2 --w one; 2/2 --dw 0"},
-		{twoRegions, each, "5/5 ; 1/1 --w local --dw local; 5/1 --w one; 1/1 --dw 0"},
-		{twoRegions, request.Bucket{N: 1, R: 1, W: request.EachQuorum, DW: request.EachQuorum}, "1/1 ; 0/0 --w local --dw local; 1/0 --w one --dw one; 0/0 --dw 0"},
+		{twoRegions, each, "5/5 ; 1/1 --w local --dw local; 5/1 --w one --dw quorum; 1/1 --dw 0"},
+		{twoRegions, request.Bucket{N: 1, R: 1, W: request.EachQuorum, DW: request.EachQuorum}, "1/1 ; 0/0 --w local --dw local; 1/0 --w one --dw quorum; 0/0 --dw 0"},
 		{readReplica, request.DefaultBucket, "3/1 --r one; 0/1 --r local --w local --dw local; 2/1 --w one; 1/1 --dw 0"},
 	}
 	for _, test := range tests {

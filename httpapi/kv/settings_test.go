@@ -43,7 +43,9 @@ func FuzzSettings(f *testing.F) {
 		w := b.W.RequiredReplicas(b.N)
 		require.Positive(t, w, "w of %q", body)
 		require.LessOrEqual(t, w, b.N, "w of %q", body)
-		require.LessOrEqual(t, b.DW.RequiredReplicas(b.N), w, "dw of %q", body)
+		if b.DW != request.Quorum {
+			require.LessOrEqual(t, b.DW.RequiredReplicas(b.N), w, "dw of %q", body)
+		}
 		shown, err := json.Marshal(formatSettings(b))
 		require.NoError(t, err)
 		again, err := ParseSettings(shown)

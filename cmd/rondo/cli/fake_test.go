@@ -426,9 +426,6 @@ func (f *fake) bucket(w http.ResponseWriter, r *http.Request, name string, body 
 			json.Unmarshal(f.buckets[name], &settings)
 		}
 		json.Unmarshal(body, &settings)
-		if !bytes.Contains(body, []byte(`"dw"`)) && settings.DW.Count(settings.N) > settings.W.Count(settings.N) {
-			settings.DW = settings.W
-		}
 		if settings.Consistency == api.Linearizable {
 			settings.Resolve = ""
 		}
