@@ -205,16 +205,14 @@ func (p *jsonValue) parseOperand(name string, ifMissing int64) (int64, error) {
 }
 
 // checkResult returns an error if the addition cannot be applied to a number.
-func (a addition) checkResult(current int64) error {
-	overflows := a.delta > 0 && current > math.MaxInt64-a.delta
-	underflows := a.delta < 0 && current < math.MinInt64-a.delta
-	switch sum := current + a.delta; {
-	case overflows || underflows:
-		return fmt.Errorf("%w %d to %d: the sum overflows 64 bits", ErrNotNumber, a.delta, current)
-	case sum < a.min:
-		return fmt.Errorf("%w: adding %d to %d gives less than the minimum of %d", ErrOutOfBounds, a.delta, current, a.min)
-	case sum > a.max:
-		return fmt.Errorf("%w: adding %d to %d gives more than the maximum of %d", ErrOutOfBounds, a.delta, current, a.max)
+func (a addition) checkResult(current integer) error {
+	switch sum := current.plus(a.delta); {
+	case !sum.fitsInt64():
+		return fmt.Errorf("%w %d to %s: the sum overflows 64 bits", ErrNotNumber, a.delta, current.appendDecimal(nil))
+	case sum.low < a.min:
+		return fmt.Errorf("%w: adding %d to %d gives less than the minimum of %d", ErrOutOfBounds, a.delta, current.low, a.min)
+	case sum.low > a.max:
+		return fmt.Errorf("%w: adding %d to %d gives more than the maximum of %d", ErrOutOfBounds, a.delta, current.low, a.max)
 	}
 	return nil
 }

@@ -288,27 +288,24 @@ func (f field) addInteger(version Version, patch jsonValue) (field, error) {
 
 // integerValue returns the value of a field that is an integer, or 0 for one that does not exist.
 // ok is false for all other values.
-func (f field) integerValue() (n int64, ok bool) {
+func (f field) integerValue() (n integer, ok bool) {
 	if f.isObject() {
-		return 0, false
+		return integer{}, false
 	}
-	if len(f.assignments) > 0 {
-		var err error
-		n, err = strconv.ParseInt(string(f.assignments[0].value), 10, 64)
-		if err != nil && f.hasAdditionToWeakValue() {
-			return f.sumOfAdditions(), true
-		}
-		if err != nil {
-			return 0, false
-		}
+	if len(f.assignments) == 0 {
+		return f.plusAdditions(0), true
 	}
-	return n + f.sumOfAdditions(), true
+	initial, err := strconv.ParseInt(string(f.assignments[0].value), 10, 64)
+	if err != nil {
+		return f.plusAdditions(0), f.hasAdditionToWeakValue()
+	}
+	return f.plusAdditions(initial), true
 }
 
 // appendValue appends the JSON of a field that is not an object.
 func (f field) appendValue(b []byte) []byte {
 	if n, ok := f.integerValue(); ok && f.lastAdditionTime() > 0 {
-		return strconv.AppendInt(b, n, 10)
+		return n.appendDecimal(b)
 	}
 	return append(b, f.assignments[0].value...) // as the client wrote it
 }

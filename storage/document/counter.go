@@ -9,14 +9,14 @@ import (
 
 // counterSum is a series of additions that one actor has made to a number. Only that actor extends
 // it, and only until it sees that the whole sum was removed; its next addition then starts a new
-// sum.
+// sum. So does an addition with which the total would overflow.
 //
 // A removed sum is kept until PruneRemovedSums, because its actor may have extended it
 // concurrently. The removal then says how much of the total no longer counts.
 type counterSum struct {
 	first   Version    // the first addition, whose dot identifies the sum
 	last    Version    // the latest addition
-	total   uint64     // of all additions, modulo 2⁶⁴
+	total   uint64     // of all additions, in two's complement
 	removed sumRemoval // zero if no addition was removed
 }
 
@@ -90,7 +90,10 @@ func joinSums(a, b []counterSum, seenA, seenB vclock.Clock) (joined []counterSum
 // withAddition returns the sums after version has added delta.
 func withAddition(sums []counterSum, version Version, delta int64) []counterSum {
 	sums = slices.Clone(sums)
-	i := slices.IndexFunc(sums, func(s counterSum) bool { return s.first.Dot.Actor == version.Dot.Actor && s.isActive() })
+	i := slices.IndexFunc(sums, func(s counterSum) bool {
+		hasRoom := integer{low: int64(s.total)}.plus(delta).fitsInt64()
+		return s.first.Dot.Actor == version.Dot.Actor && s.isActive() && hasRoom
+	})
 	if i >= 0 {
 		sums[i].last = version
 		sums[i].total += uint64(delta)
@@ -122,10 +125,11 @@ func (f field) lastAdditionTime() (time uint64) {
 	return time
 }
 
-// sumOfAdditions returns the total of all additions that were not removed.
-func (f field) sumOfAdditions() (n int64) {
+// plusAdditions returns the total of an initial value and all additions that were not removed.
+func (f field) plusAdditions(initial int64) integer {
+	n := integer{low: initial}
 	for _, s := range f.sums {
-		n += int64(s.total - s.removed.total)
+		n = n.plus(int64(s.total)).minus(int64(s.removed.total))
 	}
 	return n
 }

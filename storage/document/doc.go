@@ -15,7 +15,8 @@
 //     count. Once every replica has the removal, PruneRemovedSums drops these records.
 //
 // Files: document.go (Document, Join, reading), change.go (Put, Patch, Clear), addition.go ($add and
-// its bounds), counter.go (concurrent additions), expiry.go (contents that have expired), collected.go
-// (interaction with garbage collection), parse.go (JSON input), encode.go (the binary format),
-// indexed.go (values for secondary indexes), and memory.go (the limit on decoded documents).
+// its bounds), counter.go (concurrent additions), integer.go (their exact total), expiry.go (contents
+// that have expired), collected.go (interaction with garbage collection), parse.go (JSON input), encode.go
+// (the binary format), indexed.go (values for secondary indexes), and memory.go (the limit on decoded
+// documents).
 package document

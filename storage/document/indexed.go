@@ -19,7 +19,7 @@ func PossibleValues(object vclock.Object, paths [][]string) ([][]json.RawMessage
 	addTotals := func(d Document) {
 		for i, path := range paths {
 			if total, ok := d.root.descendant(path).visibleInteger(); ok {
-				values[i] = append(values[i], strconv.AppendInt(nil, total, 10))
+				values[i] = append(values[i], total.appendDecimal(nil))
 			}
 		}
 	}
@@ -74,7 +74,7 @@ func (f field) descendant(path []string) field {
 }
 
 // visibleInteger is integerValue for a field that exists.
-func (f field) visibleInteger() (n int64, ok bool) {
+func (f field) visibleInteger() (n integer, ok bool) {
 	n, ok = f.integerValue()
 	return n, ok && f.exists()
 }
