@@ -57,9 +57,8 @@ type fanOut struct {
 	// yet.
 	needHint tally.Set
 
-	// replicaHadMore means that a replica of the quorum has, or may have had, versions that object
-	// lacks.
-	replicaHadMore bool
+	// hadMore holds the replicas of the quorum that have, or may have had, versions that object lacks.
+	hadMore tally.Set
 
 	// refusedAsStale means that a replica of the quorum refused the write as stale: it has promised a
 	// higher ballot, or it has a different ring version.
@@ -92,8 +91,8 @@ type updateFunc = func(stored vclock.Object, timestampFloor uint64) (vclock.Obje
 
 // roundResult is the result of a round that has reached its quorum.
 type roundResult struct {
-	receipt        api.Receipt
-	replicaHadMore bool // see fanOut
+	receipt api.Receipt
+	hadMore tally.Set // see fanOut; the indexes are those of write.target
 }
 
 // initFanOut initializes a zero fanOut for the current target.
@@ -195,7 +194,7 @@ func (w *write) awaitQuorum(ctx context.Context, f *fanOut) (roundResult, *reque
 	case localErr != nil:
 		return roundResult{}, localErr
 	case f.tally.Verdict() == tally.Won:
-		return roundResult{receipt: f.receipt(w.options.FullReceipt), replicaHadMore: f.replicaHadMore}, nil
+		return roundResult{receipt: f.receipt(w.options.FullReceipt), hadMore: f.hadMore}, nil
 	case f.isPreemptedProposal() && ctx.Err() == nil:
 		e := f.quorumError(nil)
 		e.Retry = request.RetryWithNewBallot
@@ -377,7 +376,9 @@ func (f *fanOut) recordReply(reply writeReply) {
 	reply.sentAt = f.sentAt
 	f.results[i] = reply.replicaResult
 	if f.tally.CountedReplicas().Has(i) {
-		f.replicaHadMore = f.replicaHadMore || reply.more
+		if reply.more {
+			f.hadMore |= 1 << i
+		}
 		f.refusedAsStale = f.refusedAsStale || message.OutcomeOf(reply.err) == health.Stale
 	}
 	if reply.err != nil {

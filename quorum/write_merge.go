@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
@@ -61,6 +62,35 @@ func (mergeProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *re
 		return WriteResult{}, e
 	}
 	return w.finish(ctx, ack)
+}
+
+// mustShareMergedDocument reports whether a write that has met a concurrent one needs shareMergedDocument. Without
+// a majority of owners, a quorum read may miss the write anyway.
+func (w *write) mustShareMergedDocument(receipt *api.Receipt) bool {
+	t := w.target
+	hasMajority := t.need.Owners.Need >= t.countedOwners().Majority() && receipt.Fallbacks == 0 && w.role != roleFallback
+	return t.bucket.Merge && t.bucket.Index != "" && hasMajority
+}
+
+// shareMergedDocument is the second round of a write to an indexed document. A replica indexes the total of a
+// counter as far as it knows the additions, so a search needs a quorum in which each replica has all of them.
+// A quorum read brings that about with its repair. It includes hadMore, the replicas that have reported
+// concurrent versions. See docs/design/search.md.
+func (w *write) shareMergedDocument(ctx context.Context, hadMore tally.Set) *request.Error {
+	defer w.releaseReplaced() // a batch calls this without Coordinator.coordinate
+	options := w.target.readBeforeWriteOptions(&w.options)
+	options.Sloppy = No
+	for i := range hadMore.All() {
+		options.Include = append(options.Include, w.target.replicas[i])
+	}
+
+	_, e := w.read(ctx, options)
+	if e != nil {
+		e.Outcome = api.Unknown
+		e.Retry = request.NoRetry
+		e.Detail = "the write was applied, but index queries may not see it together with a concurrent one yet: " + e.Detail
+	}
+	return e
 }
 
 // baseReadOptions returns the options of the read that precedes a write in a merge bucket.
