@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/gossip"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -34,7 +36,12 @@ func TestBucketPatchRules(t *testing.T) {
 		a.ok("n1", http.MethodPut, "kv/b/k", "1")
 		manager := a.addUser("manager", "manage b")
 		for _, step := range []struct{ patch, want string }{
-			{`{"w":1}`, `"w":1,"dw":1`},
+			{`{"w":1}`, `"w":1,"dw":"quorum"`},
+			{`{"w":null}`, `"w":"quorum","dw":"quorum"`},
+			{`{"w":"all","dw":"all"}`, `"w":"all","dw":"all"`},
+			{`{"w":1}`, "lower dw or raise w"},
+			{`{"w":1,"dw":1}`, `"w":1,"dw":1`},
+			{`{"sloppy":false}`, `"w":1,"dw":1`},
 			{`{"w":null}`, `"w":"quorum","dw":1`},
 			{`{"dw":null}`, `"dw":"quorum"`},
 			{`{"ttl":null}`, `"ttl":"0s","group":"/"`},
@@ -59,6 +66,33 @@ func TestBucketPatchRules(t *testing.T) {
 		}
 		a.do("wait 1s")
 		assert.Regexp(t, `user=manager .*"PATCH /v1/buckets".* outcome=ok`, a.s.log.String())
+	})
+}
+
+// Protocol 12 rejects a dw above w. A dw that was lowered for it comes back with w, also after the upgrade.
+func TestLoweredDWDuringAnUpgrade(t *testing.T) {
+	simulatedAPI(t, func(a *apiTest) {
+		a.s.configureNode = func(c *Config) {
+			adjust := c.machine.adjust
+			c.machine.adjust = func(part any) {
+				adjust(part)
+				if config, ok := part.(*gossip.Config); ok && config.Name == "n2" {
+					config.Protocol = peer.ProtocolIndependentDW - 1
+				}
+			}
+		}
+		patch := func(body string) string { return a.ok("n1", http.MethodPatch, "buckets/b", body).Body }
+		a.do("cluster 3")
+		assert.Contains(a.t, patch(`{"w":1}`), `"w":1,"dw":1`)
+		assert.Contains(a.t, patch(`{"w":"quorum"}`), `"w":"quorum","dw":"quorum"`)
+		patch(`{"w":1,"dw":1}`)
+		assert.False(a.t, a.s.up()[0].running().buckets.Get("b").ChoseLowDW, "n2 could not decode it")
+
+		a.s.configureNode = nil
+		a.do("drain n2", "start n2", "wait 10s")
+		assert.Contains(a.t, patch(`{"ttl":"1h"}`), `"w":1,"dw":1`)
+		assert.Contains(a.t, patch(`{"w":"quorum"}`), `"w":"quorum","dw":"quorum"`)
+		assert.Contains(a.t, patch(`{"w":1}`), `"w":1,"dw":"quorum"`)
 	})
 }
 

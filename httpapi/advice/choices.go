@@ -121,7 +121,7 @@ func (b *bucket) local() api.Choice {
 	if spansRegions(after.W) {
 		after.W = request.LocalQuorum
 		changes = append(changes, setting{"w", "local"})
-		if spansRegions(after.DW) {
+		if spansRegions(after.DW) || after.DW.RequiredReplicas(after.N) > after.W.RequiredReplicas(after.N) {
 			changes = append(changes, setting{"dw", "local"})
 		}
 	}
@@ -164,9 +164,8 @@ func (b *bucket) writeOne() api.Choice {
 		choice.Consequences = append(choice.Consequences, blocksAutoRemoval)
 	}
 	b.setAdvice(&choice, setting{"w", "one"})
-	if b.settings.N == 1 && spansRegions(b.settings.DW) {
-		// The command lowers dw only if it exceeds w within a region, which it cannot with one replica.
-		b.setAdvice(&choice, setting{"w", "one"}, setting{"dw", "one"})
+	if dw := b.settings.DW; dw != request.None && dw != 1 && dw != request.Quorum {
+		b.setAdvice(&choice, setting{"w", "one"}, setting{"dw", "quorum"}) // no other level may exceed w
 	}
 	return choice
 }

@@ -163,7 +163,7 @@ func (l consistencyLevels) checkSatisfiable(n int, bucket request.Bucket) error 
 	if l.dw.RequiredReplicas(n) <= w.RequiredReplicas(n) {
 		return nil
 	}
-	invalid := problem.Invalid("dw=%v cannot be met: %d > %d, which is %s: only acknowledged writes can be counted as synced", l.dw, l.dw.RequiredReplicas(n), w.RequiredReplicas(n), source)
+	invalid := problem.Invalid("dw=%v cannot be met: %d > %d, which is %s: only acknowledged writes can be counted as synced, so lower dw or raise w", l.dw, l.dw.RequiredReplicas(n), w.RequiredReplicas(n), source)
 	invalid.N = n
 	invalid.Required = w.RequiredReplicas(n)
 	return invalid
