@@ -151,6 +151,9 @@ func (s *Store) monitorDirectory() {
 			return
 		case <-ticker.C:
 		}
+		if err := s.dir.Touch(); err != nil {
+			s.log.Debug("cannot touch node.json; the probes report a failing disk", "error", err)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -147,6 +148,28 @@ func TestRsyncRestoreIsDetected(t *testing.T) {
 	assert.False(t, s.Recovery().CountsInReadQuorum(s.groups.groupOf(testKey(2))), "the group must not count in read quorums")
 	assert.True(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
 	assert.NotEmpty(t, s.DataLossID())
+}
+
+// The copy is from the same run, only seconds before a kill.
+func TestRsyncRestoreOfARecentCopyIsDetected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // a goroutine of goleveldb outlives Close
+		cfg := Config{Dir: t.TempDir()}
+		backup := t.TempDir()
+		s := mustOpen(t, cfg)
+		synctest.Wait()
+		mirror(t, backup, cfg.Dir)
+		time.Sleep(2 * directoryCheckInterval)
+		synctest.Wait()
+		killed := Config{Dir: t.TempDir()}
+		require.NoError(t, os.Link(filepath.Join(cfg.Dir, identityName), filepath.Join(killed.Dir, identityName)))
+		mustClose(t, s)
+
+		mirror(t, killed.Dir, backup)
+		s = mustOpen(t, killed)
+		defer mustClose(t, s)
+		assert.NotZero(t, s.CopyID())
+	})
 }
 
 // Only the database files are restored, next to the node.json of a later clean shutdown. Neither

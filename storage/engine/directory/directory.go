@@ -153,6 +153,15 @@ func (d *Directory) UpdateIdentity(change func(*Identity)) error {
 	return nil
 }
 
+// Touch updates the modification time of node.json. Like a rewrite, but without an fsync, that makes rsync
+// replace the file when it restores an earlier copy; see RewriteInterval.
+func (d *Directory) Touch() error {
+	if err := d.CheckPresent(); err != nil {
+		return err
+	}
+	return os.Chtimes(filepath.Join(d.Path, identityName), time.Time{}, time.Now())
+}
+
 // RecordCorruption records that the database must be salvaged. It keeps the description of an earlier
 // finding. journalsOnly means that this corruption affects only journals.
 func (d *Directory) RecordCorruption(corruption error, journalsOnly bool) error {
