@@ -181,6 +181,7 @@ func TestHoleBeforeASyncIsALoss(t *testing.T) {
 	require.NoError(t, wait(s))
 	mustPut(t, s, testKey(200), "later")
 	killed := live.Crash(memdisk.Everything, nil)
+	require.NoError(t, killed.WriteSyncMark(nil)) // as if power had failed before the next probe
 	mustClose(t, s)
 	for _, fd := range killed.Files() {
 		if fd.Type == storage.TypeJournal {

@@ -198,8 +198,7 @@ var damages = []damage{
 }
 
 // F32, F33: whatever happens to any file while a node is stopped, it starts automatically and
-// serves what remains. After a clean shutdown it reports every loss; after a kill, every loss that
-// does not look like a torn end of the last journal.
+// serves what remains. It reports every loss of synced data.
 func TestAnyDamageAtRestHeals(t *testing.T) {
 	race.SkipSlow(t)
 	rounds := effort.Pick(3, 12)
@@ -233,11 +232,6 @@ func TestAnyDamageAtRestHeals(t *testing.T) {
 						fd := files[rng.IntN(len(files))]
 						disk.Edit(fd, func(b []byte) []byte { return c.edit(b, rng) })
 						again, found := heal(t, at)
-						if c.types == storage.TypeJournal && !clean && found != allContents &&
-							!reportsLoss(t, again) {
-							// a known gap: it looks like the torn end that a kill leaves
-							found = allContents
-						}
 						checkHealed(t, again, found)
 						assert.Equal(t, s.NodeID(), again.NodeID())
 						if found != allContents {

@@ -40,16 +40,14 @@ func TestRestoredCopyOfADataDirectory(t *testing.T) {
 				write()
 				how.end(c, victim)
 				c.restoreDataDir(victim, old)
-			}, false)
+			})
 		})
 	}
 }
 
-// F33: bits flip throughout the journal of a killed node. This looks like the torn tail left by a
-// power failure, so the damaged records are dropped, and until the next anti-entropy exchange the
-// replica counts in read quorums without them. This is a known gap. If the test fails because no
-// read misses a key, the gap is closed, and the case belongs in TestDamagedDataDirectory.
-func TestCorruptJournalAfterKillLooksLikeTornTail(t *testing.T) {
+// F33: bits flip throughout the journal of a killed node. That looks like the torn tail left by a
+// power failure, but the node knows how far the journal was synced.
+func TestCorruptJournalAfterKillIsALoss(t *testing.T) {
 	t.Parallel()
 	testSilentLoss(t, func(c *cluster, victim *proc.Process, write func()) {
 		write()
@@ -57,20 +55,20 @@ func TestCorruptJournalAfterKillLooksLikeTornTail(t *testing.T) {
 		c.must(edit("*.log", func(b []byte) []byte {
 			// The first write has 12 KiB of padding. Without the records of its start, the node would notice the loss.
 			b[12<<10+1000] ^= 0x10
-			// The start of each later block is damaged too, so that no sync marker survives.
+			// The start of each later block is damaged too, so that no sync record survives.
 			for i := 32 << 10; i < len(b); i += 32 << 10 {
 				b[i] ^= 0x10
 			}
 			return b
 		})(victim.Data))
-	}, true)
+	})
 }
 
 // testSilentLoss calls lose to remove acknowledged writes from one replica. It then stops the only
 // other replica that has them, and reads from the damaged replica and one that never had them.
-// missed says whether these reads may return "not found". Once all nodes are up, every key is found
+// These reads must not return "not found". Once all nodes are up, every key is found
 // and the replicas converge without read repair.
-func testSilentLoss(t *testing.T, lose func(c *cluster, victim *proc.Process, write func()), missed bool) {
+func testSilentLoss(t *testing.T, lose func(c *cluster, victim *proc.Process, write func())) {
 	c := loopback(t, 3)
 	c.start()
 	first, behind, victim := c.nodes[0], c.nodes[1], c.nodes[2]
@@ -92,9 +90,7 @@ func testSilentLoss(t *testing.T, lose func(c *cluster, victim *proc.Process, wr
 		for _, key := range gone {
 			c.remove(c.clientFor(first), key, client.Options{W: "all"})
 		}
-		if !missed { // so that only garbage collection marks remain of them
-			t.Logf("%d objects collected", c.awaitCollected())
-		}
+		t.Logf("%d objects collected", c.awaitCollected()) // so that only garbage collection marks remain of them
 		c.kill(behind)
 		keys = c.writeKeys("late", 100)
 		before = c.nodeStatus(victim).Incarnation
@@ -105,10 +101,10 @@ func testSilentLoss(t *testing.T, lose func(c *cluster, victim *proc.Process, wr
 	}
 	absent, right, refused := c.countReadResults(keys, behind, victim)
 	t.Logf("without the third replica %d of %d acknowledged writes are found, %d reads are refused, %d told not to be there", right, len(keys), refused, absent)
-	if absent > 0 != missed {
-		t.Errorf("acknowledged writes reported absent: got %d of %d, want more than 0: %v", absent, len(keys), missed)
+	if absent > 0 {
+		t.Errorf("acknowledged writes reported absent: got %d of %d, want 0", absent, len(keys))
 	}
-	if !missed && refused == 0 {
+	if refused == 0 {
 		t.Error("no read was refused: nothing was tested")
 	}
 	c.must(first.Start())

@@ -42,6 +42,11 @@ func (d *Disk) Crash(residue Residue, rng *rand.Rand) *Disk {
 	out := New()
 	out.capacity = d.capacity
 	out.live.meta = found.meta
+	out.mark = d.durableMark
+	if residue == Something { // the newest mark is the one most likely to cause a false alarm
+		out.mark = d.mark
+	}
+	out.durableMark = out.mark
 	for _, fd := range found.list(storage.TypeAll) {
 		data := found.files[fd].afterCrash(residue, rng)
 		out.live.files[fd] = &inode{data: data, synced: len(data)}
@@ -94,6 +99,8 @@ func (d *Disk) Clone() *Disk {
 		return nodes[n]
 	}
 	out.capacity = d.capacity
+	out.mark = d.mark
+	out.durableMark = d.durableMark
 	out.live.meta = d.live.meta
 	out.durable.meta = d.durable.meta
 	for fd, n := range d.live.files {

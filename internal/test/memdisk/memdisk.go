@@ -53,6 +53,8 @@ type Disk struct {
 	injected []*Fault      // never modified in place
 	resumed  chan struct{} // closed by Resume; nil unless the disk hangs
 	capacity int64         // bytes; 0 = no limit
+
+	mark, durableMark []byte // see WriteSyncMark; never modified in place
 }
 
 // directory maps names to contents.
@@ -153,8 +155,35 @@ func (d *Disk) SyncDir() error {
 	return nil
 }
 
-// Probe is an OpSync of no file: it meets the faults, and makes nothing durable.
-func (d *Disk) Probe() error { return d.checkFaults(OpSync, storage.FileDesc{}) }
+// Probe is an OpSync of no file: it meets the faults, and makes only the sync mark durable.
+func (d *Disk) Probe() error {
+	if err := d.checkFaults(OpSync, storage.FileDesc{}); err != nil {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.durableMark = d.mark
+	return nil
+}
+
+// WriteSyncMark stores a few bytes outside the files. It meets no faults.
+func (d *Disk) WriteSyncMark(mark []byte) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.detached {
+		return ErrDetached
+	}
+	d.mark = slices.Clone(mark)
+	return nil
+}
+
+// ReadSyncMark reads what WriteSyncMark has stored, if anything.
+func (d *Disk) ReadSyncMark(mark []byte) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	copy(mark, d.mark)
+	return nil
+}
 
 // Room returns the free space and the capacity in bytes. The capacity is 0 if there is no limit.
 func (d *Disk) Room() (free, total int64, err error) {

@@ -10,6 +10,7 @@
 //	disk.go       Disk: file creation, failure state, and sync state
 //	commit.go     group commit
 //	journal.go    journals, and how far each is synced
+//	sync_mark.go  the record of that outside the journal
 //	table.go      writing tables with pauses, and checking their footers
 //	manifest.go   parsing and observing manifest records
 //	read.go       I/O errors during reads, and quarantine of unreadable files

@@ -11,7 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// probeName is the file that Files.Probe writes. goleveldb ignores it.
+// probeName is the file that Files.Probe writes. The SyncMark follows its first byte. goleveldb ignores it.
 const probeName = "PROBE"
 
 // Files is a storage.Storage for the files of a database in a directory. It can sync the directory,
@@ -42,7 +42,7 @@ func OpenFiles(path string, onError func(error)) (*Files, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close(), files.Close())
 	}
-	probe, err := os.OpenFile(filepath.Join(path, probeName), os.O_WRONLY|os.O_CREATE, 0o644)
+	probe, err := os.OpenFile(filepath.Join(path, probeName), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		deleter.close()
 		return nil, errors.Join(fmt.Errorf("open database files: %w", err), dir.Close(), files.Close())
@@ -59,6 +59,18 @@ func (f *Files) Probe() error {
 		return err
 	}
 	return f.probe.Sync()
+}
+
+// WriteSyncMark stores an encoded SyncMark, without an fsync.
+func (f *Files) WriteSyncMark(mark []byte) error {
+	_, err := f.probe.WriteAt(mark, 1)
+	return err
+}
+
+// ReadSyncMark reads what WriteSyncMark has stored.
+func (f *Files) ReadSyncMark(mark []byte) error {
+	_, err := f.probe.ReadAt(mark, 1)
+	return err
 }
 
 // Remove deletes a file. It removes large files in the background.

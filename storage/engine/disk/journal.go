@@ -17,6 +17,7 @@ type journal struct {
 	fd     storage.FileDesc
 
 	written   atomic.Int64 // bytes passed to the kernel
+	intact    atomic.Int64 // the same without a failed write; changes before written
 	synced    atomic.Int64 // bytes on disk; changes under mu
 	writeback writeback    // needs no lock, because goleveldb writes one record at a time
 
@@ -36,6 +37,7 @@ func (j *journal) Write(p []byte) (int, error) {
 	slot := j.disk.journalOps.begin()
 	n, err := j.writer.Write(p)
 	if err == nil {
+		j.intact.Add(int64(n))
 		err = j.writeback.recordWrite(j.writer, n)
 	}
 	j.disk.journalOps.end(slot)
@@ -65,6 +67,7 @@ func (j *journal) Sync() error {
 	slot := j.disk.journalOps.begin()
 	defer j.disk.journalOps.end(slot)
 	written := j.written.Load()
+	mark := SyncMark{Journal: j.fd.Num, Bytes: j.intact.Load()}
 	if err := j.disk.fsync(&j.disk.journalSyncs, "sync "+j.fd.String(), j.writer.Sync); err != nil {
 		return err
 	}
@@ -74,6 +77,7 @@ func (j *journal) Sync() error {
 		}
 		j.dirSynced = true
 	}
+	j.disk.writeSyncMark(mark)
 	j.synced.Store(written)
 	j.disk.syncUnrecorded.Store(true)
 	return nil

@@ -20,7 +20,7 @@ import (
 // SyncRecordKey is the key of a record that says how far a journal was synced: journal number(8)
 // bytes(8). The record is part of every synced batch, and of the first batch after each sync. A crash
 // leaves the synced part of a journal intact. Of the rest, any page may be missing, even if later
-// ones exist.
+// ones exist. After a power failure, these records can be newer than the disk.SyncMark.
 const SyncRecordKey = "ssynced"
 
 // PutSyncRecord adds the record under SyncRecordKey to a batch.
@@ -62,6 +62,19 @@ func truncateTornJournals(d *disk.Disk, m manifest, previous State, log *slog.Lo
 		if scan.corrupt || scan.truncated {
 			torn[fd] = int64(scan.intactBytes)
 		}
+	}
+
+	sizes, err := fileSizes(d, storage.TypeJournal)
+	if err != nil {
+		return err
+	}
+	mark := d.ReadSyncMark()
+	marked := storage.FileDesc{Type: storage.TypeJournal, Num: mark.Journal}
+	switch {
+	case sizes[marked] >= mark.Bytes:
+		syncedBytes[mark.Journal] = max(syncedBytes[mark.Journal], mark.Bytes)
+	case mark.Journal >= m.oldestJournal && !previous.IsCopy:
+		return fmt.Errorf("%w: %s has %d bytes, but %d were synced", ErrJournals, marked, sizes[marked], mark.Bytes)
 	}
 
 	for fd, intactBytes := range torn {

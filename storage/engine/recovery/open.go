@@ -32,6 +32,7 @@ func IsCorruption(err error) bool {
 type State struct {
 	Existed  bool // the database was created by an earlier start
 	DiskFull bool // the disk is nearly full
+	IsCopy   bool // the files were copied, perhaps one after another while they were being written
 
 	// Sizes holds the sizes of the journals and manifests at the last shutdown, by name. It is empty
 	// unless that shutdown was clean.
