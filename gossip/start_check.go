@@ -52,8 +52,8 @@ type startCheck struct {
 // respond, or at most ten seconds after it has any layout. It must not serve clients before that.
 func (m *Membership) StartChecked() <-chan struct{} { return m.start.done }
 
-// HasConfirmedLayout reports whether this node has caught up with the layout of another member since it
-// started, or is the only member. Unlike StartChecked, it has no timeout. It never blocks.
+// HasConfirmedLayout reports whether this node has caught up with the layouts of a majority of the members,
+// itself included, since it started. Unlike StartChecked, it has no timeout. It never blocks.
 func (m *Membership) HasConfirmedLayout() bool { return m.start.confirmed.Load() }
 
 // AwaitEpochCheck reports whether this node has finished asking other nodes for a forced
@@ -134,7 +134,7 @@ func (c *startCheck) run() {
 func (c *startCheck) awaitConfirmation() {
 	for {
 		members := c.countOtherMembers()
-		hasHeard := members.stamped > 0 || members.total == 0
+		hasHeard := members.stamped+1 > (members.total+1)/2
 		if hasHeard && c.hasNewestLayout() {
 			c.confirmed.Store(true)
 			return
