@@ -30,6 +30,9 @@ type MetaStore interface {
 	PutMeta(name string, value []byte) error
 }
 
+// DefaultPartitions is the default of Config.Partitions.
+const DefaultPartitions = 256
+
 // Config configures a Membership.
 type Config struct {
 	Self     ring.NodeID
@@ -63,6 +66,13 @@ type Config struct {
 	// CopyID is 0 if the data directory is not known to be a copy. It rises with each copy or
 	// rollback.
 	CopyID uint64
+
+	// ForgetPeers makes New delete the saved peers that are not in Join, because they may belong to the
+	// original of this data directory.
+	ForgetPeers bool
+
+	// NeedsKnownSeed makes New fail with ErrNoKnownSeed if ForgetPeers would delete all saved peers.
+	NeedsKnownSeed bool
 
 	// IsAccepted reports whether a peer has accepted this process under its id. It must not call the
 	// Membership. nil means that one has.
@@ -285,7 +295,7 @@ func (c *Config) setDefaults() {
 		c.Founders = []string{c.Name}
 	}
 	c.Founders = slices.Sorted(slices.Values(c.Founders))
-	c.Partitions = cmp.Or(c.Partitions, 256)
+	c.Partitions = cmp.Or(c.Partitions, DefaultPartitions)
 	c.Weight = cmp.Or(c.Weight, 1)
 	if len(c.Version) > maxVersion {
 		c.Version = c.Version[:maxVersion]

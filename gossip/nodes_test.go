@@ -365,7 +365,7 @@ func TestSeedsOfBothKindsAreKept(t *testing.T) {
 		return []net.IP{net.IPv4(10, 1, 0, i)}, nil
 	}
 	for range 200 {
-		got, err := r.resolveSeeds()
+		got, err := r.resolveSeeds(t.Context())
 		require.NoError(t, err)
 		slices.Sort(got)
 		slices.Sort(want)

@@ -135,7 +135,7 @@ const parallelJoins = 8
 func (r *rejoiner) joinRound() {
 	r.lastRound = time.Now()
 	r.interval = r.jitter(rejoinInterval)
-	seeds, lookUpErr := r.resolveSeeds()
+	seeds, lookUpErr := r.resolveSeeds(r.ctx)
 	r.conflicts.setSeeds(seeds)
 	targets := r.table.joinTargets(seeds)
 	r.hadTargets = len(targets) > 0
@@ -209,8 +209,8 @@ func lastLine(err error) string {
 }
 
 // resolveSeeds returns all addresses of all seeds, and one of the errors if any lookup failed.
-func (r *rejoiner) resolveSeeds() ([]string, error) {
-	ctx, cancel := context.WithTimeout(r.ctx, streamTimeout)
+func (a *agent) resolveSeeds(ctx context.Context) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, streamTimeout)
 	defer cancel()
 
 	var (
@@ -219,9 +219,9 @@ func (r *rejoiner) resolveSeeds() ([]string, error) {
 		found   []string
 		lastErr error
 	)
-	for _, seed := range r.config.Join {
+	for _, seed := range a.config.Join {
 		lookups.Go(func() {
-			addrs, err := r.resolveSeed(ctx, seed)
+			addrs, err := a.resolveSeed(ctx, seed)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -236,12 +236,12 @@ func (r *rejoiner) resolveSeeds() ([]string, error) {
 }
 
 // resolveSeed returns ip:port for each address of a seed's host.
-func (r *rejoiner) resolveSeed(ctx context.Context, seed string) ([]string, error) {
+func (a *agent) resolveSeed(ctx context.Context, seed string) ([]string, error) {
 	host, port, err := net.SplitHostPort(seed)
 	if err != nil {
 		return nil, err
 	}
-	ips, err := r.lookupHost(ctx, host)
+	ips, err := a.lookupHost(ctx, host)
 	if err != nil {
 		return nil, err
 	}

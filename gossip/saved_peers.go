@@ -3,7 +3,9 @@ package gossip
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -29,6 +31,9 @@ const (
 	nonMemberRetention = 24 * time.Hour // after they were last seen
 )
 
+// ErrNoKnownSeed is described at Config.NeedsKnownSeed.
+var ErrNoKnownSeed = errors.New("--join (RONDO_JOIN) names no other node of the cluster to which the data directory belongs")
+
 // peerStore keeps a copy of the node table on disk.
 type peerStore struct {
 	*agent
@@ -51,9 +56,29 @@ func (s *peerStore) loadPeers() error {
 		}
 	}
 
-	s.table.restorePeers(records)
 	s.saved = b
+	if s.config.ForgetPeers && len(records) > 0 {
+		records = s.keepSeeds(records)
+		if len(records) == 0 && s.config.NeedsKnownSeed {
+			return ErrNoKnownSeed
+		}
+		if err := s.writePeerRecords(records); err != nil {
+			return fmt.Errorf("forget peers: %w", err)
+		}
+	}
+	s.table.restorePeers(records)
 	return nil
+}
+
+// keepSeeds returns the records of the seeds. This node asks those, before it gossips, whether it is
+// already running. The table is the only source of addresses, so it reaches others only through a seed.
+func (s *peerStore) keepSeeds(records []peerRecord) []peerRecord {
+	seeds, err := s.resolveSeeds(context.Background())
+	if err != nil {
+		s.log.Debug("cannot resolve a seed; the join loop tries again", "error", err)
+	}
+	s.log.Info("the data directory was copied or moved, so this node looks for its cluster only at --join (RONDO_JOIN)", "join", s.config.Join)
+	return slices.DeleteFunc(records, func(r peerRecord) bool { return !slices.Contains(seeds, r.Gossip) })
 }
 
 // savePeers writes the table to disk if it has changed. If that fails, it logs the error and tries

@@ -582,6 +582,10 @@ func (s *simulation) open(h *simHost) error {
 	}
 	if err := n.Open(); err != nil {
 		handle.Crash(false)
+		if h.joinless && errors.Is(err, gossip.ErrNoKnownSeed) { // a restored copy: follow the advice
+			h.joinless = false
+			return s.open(h)
+		}
 		full := h.diskRejectsWrites && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, storage.ErrFull))
 		if full || h.unreadable.Load() > 0 && errors.Is(err, syscall.EIO) { // see healDisk
 			s.logEvent("%s cannot start: %v", h.name, err)
