@@ -46,7 +46,6 @@ func testValues(c *client) {
 		"two documents":  {`{} {}`, "", "text/plain; charset=utf-8"},
 		"curl":           {`{"a":1}`, "application/x-www-form-urlencoded", "application/json"},
 		"curl text":      {`a=1&b=2`, "application/x-www-form-urlencoded", "text/plain; charset=utf-8"},
-		"fetch":          {`{"a":1}`, "text/plain;charset=UTF-8", "application/json"},
 		"fetch text":     {"a", "text/plain;charset=UTF-8", "text/plain; charset=utf-8"},
 		"JSON as text":   {`{"a":1}`, "text/plain", "text/plain"},
 		"not UTF-8":      {"\xff\xfe", "", "application/octet-stream"},

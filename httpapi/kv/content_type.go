@@ -34,12 +34,10 @@ func declaredContentType(header http.Header) (string, error) {
 }
 
 // checkDeclaredType validates a content type and returns it unchanged. It returns "" for the default
-// types of curl and fetch.
+// type of curl.
 func checkDeclaredType(contentType string) (string, error) {
 	switch contentType {
-	case "", fetchDefaultType:
-		return "", nil
-	case vclock.TypeJSON, vclock.TypeText, vclock.TypeBytes: // the common ones need no parsing
+	case "", fetchDefaultType, vclock.TypeJSON, vclock.TypeText, vclock.TypeBytes: // the common ones need no parsing
 		return contentType, nil
 	}
 
@@ -63,6 +61,13 @@ func storedContentType(declared string, value []byte) (string, error) {
 	if declared == "" {
 		return detectContentType(value), nil
 	}
+	if declared == fetchDefaultType {
+		detected := detectContentType(value)
+		if detected == vclock.TypeJSON {
+			return "", problem.Invalid(`the body could be text or JSON, because fetch sends the Content-Type %s for any string: set "Content-Type: application/json" or "Content-Type: text/plain"`, fetchDefaultType)
+		}
+		return detected, nil
+	}
 	if !api.IsJSON(declared) {
 		return declared, nil
 	}
@@ -77,6 +82,11 @@ func embeddedValueType(value *api.Value) (string, error) {
 	declared, err := checkDeclaredType(value.ContentType)
 	if err != nil {
 		return "", err
+	}
+	// No HTTP library fills in this field, so its sender means text.
+	isDefaultType := declared == fetchDefaultType || (declared == "" && value.ContentType != "")
+	if isDefaultType && utf8.Valid(value.Data) {
+		return vclock.TypeText, nil
 	}
 	return storedContentType(declared, value.Data)
 }

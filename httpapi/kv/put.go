@@ -52,7 +52,7 @@ func (h *Handlers) Patch(c *call.Call, query KeyQuery) error {
 	if err != nil {
 		return err
 	}
-	if declared != "" && !api.IsJSON(declared) {
+	if declared != "" && declared != fetchDefaultType && !api.IsJSON(declared) {
 		return problem.Invalid("Content-Type %s: a patch must be JSON (%s)", problem.QuoteInput(declared), typeMergePatch)
 	}
 

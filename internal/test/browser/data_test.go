@@ -332,7 +332,7 @@ func testRaces(c *console) {
 		c.api("PUT", "/v1/kv/"+key, `{"n":1}`)
 		c.edit(key, `{"n":9}`)
 		c.interceptNext("PUT", fmt.Sprintf(`
-			const headers = { Authorization: options.headers.Authorization }
+			const headers = { Authorization: options.headers.Authorization, 'Content-Type': 'application/json' }
 			await send(url, { method: %s, body: %s, headers })
 			return send(url, options)`, js(bucket.method), js(bucket.body)))
 		c.press("Save")

@@ -69,7 +69,7 @@ func TestCORS(t *testing.T) {
 	b.allowHost(other)
 
 	got := eval[[]any](b, fmt.Sprintf(`(async (node) => {
-		const written = await fetch(node + '/v1/kv/b/k', { method: 'PUT', body: '1', headers: { 'Rondo-Context': 'none' } })
+		const written = await fetch(node + '/v1/kv/b/k', { method: 'PUT', body: '1', headers: { 'Content-Type': 'application/json', 'Rondo-Context': 'none' } })
 		const refused = await fetch(node + '/v1/kv/b/k', { headers: { Authorization: 'Bearer wrong' } })
 		const tables = await fetch(node, { method: 'POST', body: '{}', headers: {
 			'Content-Type': 'application/x-amz-json-1.0',
