@@ -48,6 +48,7 @@ from ._model import (
     TxnResult,
     Unset,
     WriteResult,
+    for_rewrite,
 )
 from ._nodes import base_url, is_confidential
 from ._operations import (
@@ -352,7 +353,7 @@ class AsyncClient:
             request.is_update = True
             context = current.context
             was_null = any(version.data.strip() == b"null" for version in current.versions)
-            value = await self._runtime.resolve(merge(current))
+            value = await self._runtime.resolve(merge(for_rewrite(current)))
             if value is None and not was_null:  # a forgotten return must not erase the value
                 raise InvalidArgumentError("merge returned None: return the new value")
             self._set_value(request, value, kept_type if content_type is None else content_type)

@@ -1,15 +1,15 @@
 """The types of arguments and results."""
 
 import enum
-import json
 import re
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Final, Literal, TypeAlias
 
 from ._errors import SiblingsError
+from ._numbers import decode_keeping_spellings, decode_keeping_values
 
 Key: TypeAlias = str | bytes
 """Any bytes. Results have a str, with surrogate escapes for bytes that are not UTF-8."""
@@ -63,12 +63,14 @@ class Version:
     modified: datetime | None
     expires: datetime | None
     _exact_expires: str | None = field(default=None, repr=False)  # a datetime lacks nanoseconds
+    _keeps_spellings: bool = field(default=False, repr=False, compare=False)
 
     @cached_property
     def value(self) -> Any:
         """Decoded JSON, a str for text, or else bytes."""
         if is_json(self.content_type):
-            return json.loads(self.data)
+            decode = decode_keeping_spellings if self._keeps_spellings else decode_keeping_values
+            return decode(self.data)
         if is_text(self.content_type):
             with suppress(UnicodeDecodeError):  # nodes do not check that text is valid
                 return self.data.decode()
@@ -132,6 +134,11 @@ class Entry(_KeyState):
 
     def __bool__(self) -> bool:
         return self.exists
+
+
+def for_rewrite(entry: Entry) -> Entry:
+    """Return a copy whose numbers are all written back as they were stored."""
+    return replace(entry, versions=[replace(v, _keeps_spellings=True) for v in entry.versions])
 
 
 @dataclass

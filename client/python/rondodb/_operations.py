@@ -5,7 +5,7 @@ from dataclasses import KW_ONLY, dataclass, replace
 from typing import Any, TypeAlias
 
 from ._errors import InvalidArgumentError
-from ._model import EXISTS, NO_CONTEXT, UNSET, Duration, Entry, Key, Unset, WriteResult
+from ._model import EXISTS, NO_CONTEXT, UNSET, Duration, Entry, Key, Unset, WriteResult, for_rewrite
 from ._values import ValueEncoder
 from ._wire import (
     Document,
@@ -123,7 +123,7 @@ class Txn:
 
     def __init__(self, reads: list[Entry], encoder: ValueEncoder) -> None:
         self._encoder = encoder
-        self._reads = {(read.bucket, read.key): read for read in reads}
+        self._reads = {(read.bucket, read.key): for_rewrite(read) for read in reads}
         # The keys that were read come first.
         self._operations: dict[tuple[str, str], Operation] = {
             name: Check(read.key, read.context) for name, read in self._reads.items()

@@ -7,10 +7,11 @@ from typing import Any, NoReturn
 
 from ._errors import InvalidArgumentError
 from ._model import is_json, is_text
+from ._numbers import StoredFloat, mark, unmark
 
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _SURROGATE_PAIR = re.compile("[\ud800-\udbff][\udc00-\udfff]")
-# curl and fetch send these by default, so nodes replace them with a type that they detect.
+# curl and fetch send these by default, so nodes do not store them.
 _IGNORED_TYPES = re.compile(r"text/plain;charset=UTF-8|(?i:application/x-www-form-urlencoded.*)")
 
 
@@ -18,11 +19,12 @@ class ValueEncoder:
     """Turns values into bytes. It is safe for concurrent use."""
 
     def __init__(self, json_default: Callable[[Any], object] | None) -> None:
+        default = json_default or _refuse_type
         self._json = json.JSONEncoder(
             ensure_ascii=False,
             allow_nan=False,
             separators=(",", ":"),
-            default=json_default or _refuse_type,
+            default=lambda value: mark(default(value)),
         )
 
     def encode(self, value: object, content_type: str | None) -> tuple[bytes, str]:
@@ -50,8 +52,8 @@ class ValueEncoder:
 
     def _encode_json(self, value: object) -> bytes:
         try:
-            _check_exact_types(value)
-            text = self._json.encode(value)
+            has_stored_float = _check_exact_types(value)
+            text = unmark(self._json.encode(mark(value) if has_stored_float else value))
         except (TypeError, ValueError, RecursionError) as error:
             raise InvalidArgumentError(f"cannot write the value as JSON: {error}") from error
         if not text.isascii() and _SURROGATE_PAIR.search(text):
@@ -67,25 +69,29 @@ def _encode_text(text: str) -> bytes:
         raise InvalidArgumentError("the text has a surrogate: store it as bytes") from error
 
 
-def _check_exact_types(value: Any) -> None:
-    """Refuse what the module json would silently turn into another type."""
+def _check_exact_types(value: Any) -> bool:
+    """Refuse what json would silently turn into another type. Report any StoredFloat."""
     kind = type(value)
     if kind in _SCALARS:
-        return
+        return False
+    has_stored_float = False
     if kind is list:
         for element in value:
-            _check_exact_types(element)
-        return
+            has_stored_float |= _check_exact_types(element)
+        return has_stored_float
     if kind is dict:
         for name, element in value.items():
             if type(name) is not str:
                 raise TypeError(f"the dict key {name!r} would come back as a str: convert it")
-            _check_exact_types(element)
-        return
+            has_stored_float |= _check_exact_types(element)
+        return has_stored_float
+    if kind is StoredFloat:
+        return True
     for base in (dict, list, tuple, str, int, float):
         if isinstance(value, base):
             plain = "list" if base is tuple else base.__name__
             raise TypeError(f"{kind.__name__} would come back as {plain}: convert it first")
+    return False
 
 
 def _refuse_type(value: object) -> NoReturn:

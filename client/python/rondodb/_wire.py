@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 from ._errors import InvalidArgumentError
 from ._model import UNSET, Duration, Entry, Key, Receipt, Unset, Version, WriteResult, is_json
+from ._numbers import may_be_rounded
 
 Document = dict[str, Any]
 
@@ -265,7 +266,7 @@ def _decode_version(document: Document) -> Version:
         expires=_decode_time(document.get("expires")),
         _exact_expires=document.get("expires"),
     )
-    if decoded is not None:
+    if decoded is not None and not may_be_rounded(data):
         version.value = decoded
     return version
 
