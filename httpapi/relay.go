@@ -49,6 +49,9 @@ func (x *serverCall) serveOnNode(name string) error {
 	if err := x.authenticate(); err != nil {
 		return err
 	}
+	if err := x.redeemTicket(); err != nil {
+		return err
+	}
 	if err := x.Authorize(); err != nil {
 		return err
 	}

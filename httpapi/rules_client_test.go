@@ -236,7 +236,7 @@ var codeStatus = map[string]int{
 	"job_running":        409,
 	"method_not_allowed": 405, "too_many_siblings": 409, "conflict": 409, "too_large": 413,
 	"unsupported_encoding": 415, "range_not_satisfiable": 416, "quorum_unavailable": 503,
-	"ring_unavailable": 503, "node_unreachable": 503, "overloaded": 503, "not_ready": 503, "quorum_timeout": 504,
+	"ring_unavailable": 503, "node_unreachable": 503, "ticket_refused": 503, "overloaded": 503, "not_ready": 503, "quorum_timeout": 504,
 	"insufficient_storage": 507, "internal": 500, "precondition_failed": 412,
 	"out_of_bounds": 409, "outcome_expired": 409, "read_only": 409, "has_siblings": 409, "contention": 503, "writes_paused": 503,
 	"deadline_passed": 504, "idempotency_key_ahead": 400,

@@ -73,6 +73,7 @@ type Server struct {
 	pipelinedCalls *budget.Limit // until their responses are written
 	relayed        *relay.Target // nil without Config.RPC
 	connections    connectionSet
+	tickets        ticketBook
 	callPool       sync.Pool // of *serverCall
 
 	// Logs.
@@ -133,6 +134,7 @@ func New(config Config) (*Server, error) {
 	s.initRouter()
 	if config.RPC != nil {
 		s.relayed = relay.NewTarget(config.RPC, s.serveRelayed)
+		redeemMethod.Handle(config.RPC, s.tickets.handleRedeem)
 	}
 	return s, nil
 }

@@ -89,6 +89,9 @@ func (x *serverCall) serve() error {
 	if err := x.authenticate(); err != nil {
 		return err
 	}
+	if err := x.redeemTicket(); err != nil {
+		return err
+	}
 	if err := x.awaitStart(); err != nil {
 		return err
 	}

@@ -57,6 +57,7 @@ export function clearCredentials() {
 
 /** Sends a request. Returns the response if it is successful, and throws a Problem otherwise. */
 export async function request(path, { method = 'GET', headers = {}, body = undefined } = {}) {
+  if (method !== 'GET' && path.startsWith('/v1/')) headers = { ...headers, ...(await ticketHeader()) }
   const authorization = credentials ? { Authorization: `Basic ${credentials}` } : {}
   /** @type {RequestInit} */
   const options = {
@@ -83,6 +84,17 @@ export async function request(path, { method = 'GET', headers = {}, body = undef
   const document = await response.json().catch(() => ({}))
   const detail = document.detail ?? `HTTP ${response.status} ${response.statusText}`
   throw new Problem(response.status, detail, document)
+}
+
+/** If a connection breaks, the browser sends a write again. With a ticket, only one copy is applied. */
+async function ticketHeader() {
+  try {
+    return { 'Rondo-Ticket': (await get('/v1/ticket')).ticket }
+  } catch (problem) {
+    if (problem.document.code === 'not_found') return {} // a node that awaits its upgrade
+    problem.document.outcome = 'not_applied'
+    throw problem
+  }
 }
 
 /** Reads the JSON body of a response. Throws a Problem if the connection breaks. */
