@@ -4,7 +4,7 @@ import { asResult, errorOf, NotAppliedError, OutcomeUnknownError, type Problem, 
 import type { Call } from "./limiter.js";
 import type { PreparedOperation } from "./operation.js";
 import { type BatchOptions, queryOf } from "./options.js";
-import { allowForResend, isDeadlineRefusal, isOverloadRefusal, networkError, type Request } from "./request.js";
+import { allowForResend, isDeadlineRefusal, isOverloadRefusal, mayBeSecondCopy, networkError, type Request } from "./request.js";
 import { waitAfterOverload } from "./retry.js";
 import type { Transport } from "./transport.js";
 
@@ -93,7 +93,7 @@ async function sendBatch<T>(
     readOnly: !operations.some((operation) => operation.isWrite),
     body: `[${operations.map((operation) => `{${operation.encode()}}`).join(",")}]`,
   };
-  const { node, body, source } = await transport.send<{ results?: (WireEntry & Problem)[] }>(request, call);
+  const { node, headers, body, source } = await transport.send<{ results?: (WireEntry & Problem)[] }>(request, call);
   if (body.results?.length !== operations.length) {
     throw networkError(request, node.url, new Error("the results do not match the operations"));
   }
@@ -107,6 +107,6 @@ async function sendBatch<T>(
     const problem = { ...wire, detail: wire.detail ?? "" };
     if (!isWrite) return errorOf({ ...problem, outcome: undefined });
     if (wire.status >= 500) problem.outcome ??= "unknown";
-    return allowForResend(request, errorOf(problem));
+    return mayBeSecondCopy(headers) ? allowForResend(request, errorOf(problem)) : errorOf(problem);
   });
 }

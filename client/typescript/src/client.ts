@@ -7,6 +7,7 @@ import { patchExisting, sendOnce } from "./idempotency.js";
 import { type Call, noteProgress } from "./limiter.js";
 import { countKeys, listEntries, type Listing, listKeys, listPage, type Page, rangeQuery } from "./list.js";
 import { Lock } from "./lock.js";
+import { StoredNumbers } from "./numbers.js";
 import { type Operation, PreparedOperation, type TxnOperation } from "./operation.js";
 import { checkOptions, queryOf, SUPPORTED } from "./options.js";
 import type {
@@ -54,9 +55,6 @@ interface KeyRequest {
  *
  * All calls fail over to other nodes, but the client never repeats a write that could then be applied
  * twice. It throws OutcomeUnknownError instead. After a NotAppliedError, nothing has changed.
- *
- * A browser, however, may resend a write on its own. There, only `once`, a condition or a transaction
- * keeps a write from being applied twice.
  */
 export class Client {
   readonly #transport: Transport;
@@ -128,6 +126,9 @@ export class Client {
    * The value keeps its content type and its expiry, unless contentType or ttlMs is set. Of siblings, those
    * are the type of the newest, and the latest expiry.
    *
+   * Numbers that `merge` passes on keep their digits. For that, it receives an integer beyond 2^53 as a
+   * bigint, and a decimal that a number would round as a Number object.
+   *
    * `merge` is called again if the write was certainly not applied, but never after an unknown outcome.
    * If it throws, nothing is written.
    */
@@ -142,8 +143,9 @@ export class Client {
     const call = { ...this.#newCall(options), isUpdate: true };
     let failures = 0;
     for (let tries = 0; ; tries++) {
-      const current = await this.#read<T>(call, bucket, key, { r, sloppy }).catch(asResult);
-      const result = current instanceof RondoError ? current : await this.#replace(call, current, merge, options);
+      const numbers = new StoredNumbers();
+      const current = await this.#read<T>(call, bucket, key, { r, sloppy }, numbers).catch(asResult);
+      const result = current instanceof RondoError ? current : await this.#replace(call, current, numbers, merge, options);
       if (!(result instanceof RondoError)) return result;
       if (!(result instanceof NotAppliedError)) throw result;
 
@@ -254,7 +256,7 @@ export class Client {
    * keys has changed, and returns its result. If it throws, nothing is written.
    *
    * After a conflict, `body` is called again, so it must have no other side effects. After an
-   * OutcomeUnknownError, all of its writes or none may have been applied.
+   * OutcomeUnknownError, all of its writes or none may have been applied. Numbers are treated as in `update`.
    */
   async transact<R>(
     keys: readonly (readonly [bucket: string, key: Key])[],
@@ -266,7 +268,8 @@ export class Client {
     const gets = new Map(keys.map(([bucket, key]) => [targetOf(bucket, key), new PreparedOperation(bucket, { get: key })]));
     const call = this.#newCall(options);
     for (let tries = 1; ; tries++) {
-      const txn = new Txn(await this.#readTogether(call, [...gets.values()]));
+      const numbers = new StoredNumbers();
+      const txn = new Txn(await this.#readTogether(call, [...gets.values()], numbers), numbers);
       const value = await body(txn);
       const operations = txn.end();
       if (!operations.some((operation) => operation.isWrite)) return value; // the read was a transaction itself
@@ -367,8 +370,9 @@ export class Client {
     return new Lock(this.#transport, targetOf(bucket, key), encodeValue(value), ttlMs);
   }
 
-  async #read<T>(call: Call, bucket: string, key: Key, options: GetOptions): Promise<ReadResult<T>> {
+  async #read<T>(call: Call, bucket: string, key: Key, options: GetOptions, numbers?: StoredNumbers): Promise<ReadResult<T>> {
     const { body, source } = await this.#send(call, { action: "get", bucket, key, options });
+    source.numbers = numbers;
     const result = new ReadResult<T>(bucket, key, body, source);
     this.#session?.remember(targetOf(bucket, key), "get", result);
     return result;
@@ -389,13 +393,14 @@ export class Client {
   async #replace<T>(
     call: Call,
     current: Entry<T>,
+    numbers: StoredNumbers,
     merge: (current: Entry<T>) => T | Promise<T>,
     options: UpdateOptions,
   ): Promise<WriteResult<T> | RondoError> {
     const { bucket, key, context, versions } = current;
     const contentType = options.contentType ?? versions[0]?.contentType;
     const { ttlMs, expires } = options.ttlMs === undefined ? latestExpiry(versions) : { ttlMs: options.ttlMs, expires: undefined };
-    const value = encodeValue(await merge(current), contentType);
+    const value = encodeValue(await merge(current), contentType, numbers.writerFor(targetOf(bucket, key)));
     return this.#write<T>(call, { action: "put", bucket, key, options: { ...options, context, ttlMs }, value, expires }).catch(asResult);
   }
 
@@ -441,10 +446,10 @@ export class Client {
   }
 
   /** Reads keys in one transaction. Like update, it retries a few times after temporary errors. */
-  async #readTogether(call: Call, gets: PreparedOperation[]): Promise<Entry[]> {
+  async #readTogether(call: Call, gets: PreparedOperation[], numbers: StoredNumbers): Promise<Entry[]> {
     if (gets.length === 0) return [];
     for (let tries = 1; ; tries++) {
-      const result = await commit(this.#transport, call, this.#session, gets, {}).catch(asResult);
+      const result = await commit(this.#transport, call, this.#session, gets, {}, numbers).catch(asResult);
       if (!(result instanceof RondoError)) return result.results as Entry[];
       if (!result.temporary || tries === MAX_TRIES || !(await waitToRetry(tries, result, call))) throw result;
     }

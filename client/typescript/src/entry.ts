@@ -1,8 +1,9 @@
 // Keys and their versions, as responses have them.
 
-import { decodeUtf8, fromBase64, keyText } from "./encoding.js";
+import { decodeUtf8, fromBase64, keyText, targetOf } from "./encoding.js";
 import { InexactNumberError, type RondoError, SiblingsError } from "./errors.js";
-import { findInexactInteger, isJson, isText } from "./values.js";
+import { findInexactInteger, type StoredNumbers } from "./numbers.js";
+import { isJson, isText } from "./values.js";
 
 /**
  * 1 to 2,048 bytes. Results always have a string, in which a byte that is not UTF-8 is an unpaired
@@ -87,7 +88,7 @@ function refuseValue(target: object, error: () => RondoError): void {
 
 /** One version of a key. T is not checked at run time. */
 export class Version<T = unknown> {
-  /** Parsed JSON, a string for text, or else a Uint8Array. Throws InexactNumberError if an integer would be rounded. */
+  /** Parsed JSON, a string for text, or else a Uint8Array. Outside of update and transact, throws InexactNumberError if an integer would be rounded. */
   declare readonly value: T;
   readonly contentType: string;
   /** Identifies the write. In a linearizable bucket, it is the revision. */
@@ -97,11 +98,15 @@ export class Version<T = unknown> {
   readonly #inexactInteger: string | undefined;
 
   /** @internal */
-  constructor(wire: WireVersion, source: Source) {
+  constructor(wire: WireVersion, source: Source, bucket: string, key: Key) {
     this.#wire = wire;
     this.#source = wire.value === undefined ? undefined : source.nextValue();
     this.contentType = wire.content_type;
     this.version = wire.version;
+    if (source.numbers && this.#source && isJson(this.contentType)) {
+      this.value = source.numbers.read(targetOf(bucket, key), this.#source(), wire.value) as T;
+      return;
+    }
     if (source.hasLongNumber && this.#source && isJson(this.contentType)) {
       this.#inexactInteger = findInexactInteger(this.#source());
     }
@@ -157,7 +162,7 @@ export class KeyState<T = unknown> {
     this.bucket = bucket;
     this.key = keyText(key);
     this.context = wire.context;
-    this.versions = wire.values?.map((version) => new Version<T>(version, source)) ?? [];
+    this.versions = wire.values?.map((version) => new Version<T>(version, source, bucket, key)) ?? [];
 
     const inexact = this.versions[0]?.inexactInteger;
     if (this.versions.length > 1) refuseValue(this, () => new SiblingsError(this.versions.length));
@@ -214,6 +219,8 @@ export class WriteResult<T = unknown> extends KeyState<T> {
 export class Source {
   /** If it is false, every integer is exact. Revisions do not count, because they are strings. */
   readonly hasLongNumber: boolean;
+  /** Is set if the values will be written back. */
+  numbers: StoredNumbers | undefined;
   readonly #text: string;
   #taken = 0;
   #values: string[] | undefined;

@@ -3,6 +3,7 @@
 import { keyBytes, LONE_SURROGATE, targetOf, toBase64 } from "./encoding.js";
 import type { Key } from "./entry.js";
 import { invalidArgument } from "./errors.js";
+import type { StoredNumbers } from "./numbers.js";
 import { checkOptions, encodeTtl, type ValueOptions } from "./options.js";
 import { encodeValue, JSON_TYPE } from "./values.js";
 
@@ -37,7 +38,7 @@ export class PreparedOperation {
   /** Further JSON fields, each preceded by a comma. */
   readonly #valueFields: string = "";
 
-  constructor(readonly bucket: string, fields: OperationFields) {
+  constructor(readonly bucket: string, fields: OperationFields, numbers?: StoredNumbers) {
     const action = (Object.keys(FIELDS) as Action[]).find((name) => name in fields);
     if (!action) throw invalidArgument('an operation names its action and key, as in { get: "alice" }');
     checkOptions(fields, FIELDS[action]);
@@ -47,7 +48,7 @@ export class PreparedOperation {
     this.context = fields.context;
     if (action !== "put" && action !== "patch") return;
 
-    const { body, contentType } = encodeValue(fields.value, action === "patch" ? JSON_TYPE : fields.contentType);
+    const { body, contentType } = encodeValue(fields.value, action === "patch" ? JSON_TYPE : fields.contentType, numbers?.writerFor(this.target));
     this.#valueFields = typeof body === "string" ? `,"value":${body}` : `,"base64":"${toBase64(body)}"`;
     if (action === "put") this.#valueFields += `,"content_type":${JSON.stringify(contentType)}`;
     if (fields.ttlMs !== undefined) this.#valueFields += `,"ttl":"${encodeTtl(fields.ttlMs)}"`;

@@ -74,11 +74,16 @@ export function markUncertain(error: RondoError, conditions: Request["conditions
 }
 
 /**
- * If a reused connection breaks, a browser silently sends the request again, whatever its method. The
- * refusal of a write may thus be that of a second copy, and counts only if the first would have got it too.
+ * If a reused connection breaks, a browser silently sends the request again, whatever its method. Only
+ * the copy that has redeemed the write's ticket is certainly the only one that can be applied.
  */
+export function mayBeSecondCopy(headers: Headers): boolean {
+  return !IS_NODE && !headers.has("rondo-ticket");
+}
+
+/** The refusal of what may be a second copy counts only if the first would have got it too. */
 export function allowForResend(request: Request, error: RondoError): RondoError {
-  if (IS_NODE || error instanceof OutcomeUnknownError || isDeadlineRefusal(error)) return error;
+  if (error instanceof OutcomeUnknownError || isDeadlineRefusal(error)) return error;
   if (error.status < 408 || error.status === 413) return error;
   // If the first copy had been applied, the second would have been a replay.
   const isRejection = error.code === "precondition_failed" || error.code === "out_of_bounds";
@@ -108,7 +113,8 @@ export function responseError(request: Request, problem: Problem, headers: Heade
   if (request.readOnly) return errorOf({ ...problem, outcome: undefined }, circumstances);
   const mayHaveRun = problem.status >= 500 || problem.status === 408;
   const outcome = problem.outcome ?? (mayHaveRun ? "unknown" : "not_applied");
-  return allowForResend(request, errorOf({ ...problem, outcome }, circumstances));
+  const error = errorOf({ ...problem, outcome }, circumstances);
+  return mayBeSecondCopy(headers) ? allowForResend(request, error) : error;
 }
 
 /** What Node.js gives as the cause of a failed fetch. Browsers give none. */

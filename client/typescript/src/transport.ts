@@ -1,6 +1,6 @@
 import { toBase64 } from "./encoding.js";
 import { Source } from "./entry.js";
-import { aborted, asResult, invalidArgument, RondoError } from "./errors.js";
+import { aborted, asResult, errorOf, invalidArgument, RondoError } from "./errors.js";
 import { type Attempt, Failover } from "./failover.js";
 import { fetchTrusting } from "./https.js";
 import { Senders } from "./idempotency.js";
@@ -30,6 +30,7 @@ const utf8 = new TextDecoder();
 export interface Reply<Body = unknown> {
   node: Node;
   status: number;
+  headers: Headers;
   /** The parsed JSON, or the reader of a stream. */
   body: Body;
   source: Source;
@@ -121,6 +122,22 @@ export class Transport {
 
   /** Sends a request to one node. The promise is never rejected. */
   async roundTrip(request: Request, attempt: Attempt, until: number): Promise<Reply | RondoError> {
+    if (IS_NODE || request.readOnly) return this.#exchange(request, attempt, until);
+
+    // The ticket keeps the browser's own resend from being applied. Without a time limit in it, the URL
+    // stays the same, and needs no further preflight.
+    const reply = await this.#exchange({ method: "GET", target: "/v1/ticket?", readOnly: true }, attempt, Infinity);
+    attempt.receiving = false;
+    if (reply instanceof RondoError) {
+      if (reply.code === "not_found") return this.#exchange(request, attempt, until); // a node that awaits its upgrade
+      const code = reply.status === 0 ? "unreachable" : reply.code;
+      return errorOf({ ...reply.problem, code, outcome: "not_applied" }, reply.circumstances);
+    }
+    const { ticket } = reply.body as { ticket: string };
+    return this.#exchange({ ...request, headers: { ...request.headers, "Rondo-Ticket": ticket } }, attempt, until);
+  }
+
+  async #exchange(request: Request, attempt: Attempt, until: number): Promise<Reply | RondoError> {
     const { node } = attempt;
     this.#inFlight++;
     try {
@@ -129,16 +146,16 @@ export class Transport {
       const { status, headers } = response;
       node.observeClock(headers, sent);
       if (response.ok && request.stream && response.body) {
-        return { node, status, body: response.body.getReader(), source: new Source("") };
+        return { node, status, headers, body: response.body.getReader(), source: new Source("") };
       }
       if (headers.get("connection") === "close") this.rotation.demote(node); // it is draining
 
       const text = await readText(response, attempt);
       const source = new Source(text);
-      if (response.ok) return { node, status, body: JSON.parse(text), source };
+      if (response.ok) return { node, status, headers, body: JSON.parse(text), source };
       const problem = parseProblem(node.url, response, text);
       const isUnchanged = status === 304 && request.waitMs !== undefined;
-      if (problem.code === "key_not_found" || isUnchanged) return { node, status, body: problem, source };
+      if (problem.code === "key_not_found" || isUnchanged) return { node, status, headers, body: problem, source };
       return responseError(request, problem, headers);
     } catch (error) {
       return networkError(request, node.url, error);

@@ -3,6 +3,7 @@ import { Entry, EXISTS, type Key, KeyState, NO_CONTEXT, type WireEntry } from ".
 import { invalidArgument, NotAppliedError, ResultExpiredError, type RondoError } from "./errors.js";
 import { sendOnce } from "./idempotency.js";
 import type { Call } from "./limiter.js";
+import type { StoredNumbers } from "./numbers.js";
 import { type OperationFields, PreparedOperation } from "./operation.js";
 import { checkOptions, type CommitOptions, queryOf, type ValueOptions } from "./options.js";
 import { networkError } from "./request.js";
@@ -42,6 +43,7 @@ export async function commit<T>(
   session: Session | undefined,
   operations: PreparedOperation[],
   options: CommitOptions,
+  numbers?: StoredNumbers,
 ): Promise<TxnResult<T>> {
   const writes = operations.filter((operation) => operation.isWrite);
   for (const write of writes) write.context ??= session?.context(write.target, write.action);
@@ -54,6 +56,7 @@ export async function commit<T>(
   };
   const sending = request.readOnly ? transport.send<WireTxn>(request, call) : sendOnce<WireTxn>(transport, request, call);
   const { node, body, source } = await sending;
+  source.numbers = numbers;
 
   const { revision, replayed = false, receipt } = body;
   const wires = replayed ? operations.map((operation) => replayedResult(operation, revision)) : body.results;
@@ -87,10 +90,12 @@ export class Txn {
   readonly #reads = new Map<string, Entry>();
   /** By target. The keys that were read come first, as checks unless they are written. */
   readonly #operations = new Map<string, PreparedOperation>();
+  readonly #numbers: StoredNumbers;
   #ended = false;
 
   /** @internal */
-  constructor(reads: Entry[]) {
+  constructor(reads: Entry[], numbers: StoredNumbers) {
+    this.#numbers = numbers;
     for (const entry of reads) {
       const check = new PreparedOperation(entry.bucket, { check: entry.key, context: entry.context });
       this.#reads.set(check.target, entry);
@@ -123,7 +128,7 @@ export class Txn {
   }
 
   #write(bucket: string, fields: OperationFields): void {
-    const write = new PreparedOperation(bucket, fields);
+    const write = new PreparedOperation(bucket, fields, this.#numbers);
     if (this.#ended) throw misuse(bucket, write.key, "is written after the function has returned: add an await");
     const earlier = this.#operations.get(write.target);
     // If the last write won, a transfer from an account to itself would create money.

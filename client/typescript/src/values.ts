@@ -2,10 +2,11 @@
 
 import { LONE_SURROGATE } from "./encoding.js";
 import { invalidArgument } from "./errors.js";
+import { type NumberWriter, StoredNumber, writeNumber } from "./numbers.js";
 
 export const JSON_TYPE = "application/json";
 
-/** curl and fetch send these by default, so nodes replace them with a type that they detect. */
+/** curl and fetch send these by default, so nodes do not store them. */
 const IGNORED_TYPES = [/^\s*text\/plain;charset=UTF-8\s*$/, /^\s*application\/x-www-form-urlencoded/i];
 
 export interface EncodedValue {
@@ -26,7 +27,8 @@ export function isText(contentType: string): boolean {
   return isTextual && /^(utf-?8|(us-)?ascii)$/i.test(charset);
 }
 
-export function encodeValue(value: unknown, contentType?: string): EncodedValue {
+/** `rewrite` is given for a value that derives from stored ones. */
+export function encodeValue(value: unknown, contentType?: string, rewrite?: NumberWriter): EncodedValue {
   if (IGNORED_TYPES.some((ignored) => ignored.test(contentType ?? ""))) {
     throw invalidArgument(`nodes do not store the content type ${contentType}: use "text/plain"`);
   }
@@ -34,7 +36,7 @@ export function encodeValue(value: unknown, contentType?: string): EncodedValue 
     const body = new Uint8Array(value); // a retry must send the same bytes
     return { body, contentType: contentType ?? "application/octet-stream" };
   }
-  if (contentType === undefined || isJson(contentType)) return { body: stringify(value), contentType: contentType ?? JSON_TYPE };
+  if (contentType === undefined || isJson(contentType)) return { body: stringify(value, rewrite), contentType: contentType ?? JSON_TYPE };
   if (typeof value === "string" && isText(contentType)) {
     if (LONE_SURROGATE.test(value)) throw invalidArgument("the text has an unpaired surrogate: use a Uint8Array");
     return { body: new TextEncoder().encode(value), contentType };
@@ -43,9 +45,9 @@ export function encodeValue(value: unknown, contentType?: string): EncodedValue 
   throw invalidArgument(`a value of the type ${contentType} must be ${wanted}: convert it, or set contentType`);
 }
 
-function stringify(value: unknown): string {
+function stringify(value: unknown, rewrite: NumberWriter | undefined): string {
   try {
-    return toJson(value);
+    return toJson(value, rewrite, "");
   } catch (error) {
     const reason = error instanceof RangeError ? "it is circular, or too large" : (error as Error).message;
     throw invalidArgument(`cannot write the value as JSON: ${reason}`);
@@ -56,12 +58,12 @@ function stringify(value: unknown): string {
  * Is JSON.stringify, but refuses what that would change. It turns a Date into a string, a Set into {}, and
  * NaN into null, which in a patch removes the field.
  */
-function toJson(value: unknown): string {
+function toJson(value: unknown, rewrite: NumberWriter | undefined, path: string): string {
   if (value === null || typeof value === "string" || typeof value === "boolean") return JSON.stringify(value);
-  if (typeof value === "number") {
-    if (!Number.isFinite(value)) throw new TypeError(`it contains ${value}`);
-    return Object.is(value, -0) ? "-0" : String(value);
-  }
+  if (typeof value === "number") return (rewrite ?? writeNumber)(value, path);
+  if (value instanceof StoredNumber) return value.text;
+  if (rewrite && typeof value === "bigint") return String(value);
+  if (rewrite && value instanceof Number) return rewrite(Number(value), path); // from structuredClone
   if (value === undefined) throw new TypeError("it contains undefined: leave the field out, or use null");
   if (typeof value !== "object") throw new TypeError(`it contains a ${typeof value}: convert it to a string`);
   if (ArrayBuffer.isView(value)) throw new TypeError("it contains binary data: write a Uint8Array alone, or use base64");
@@ -75,16 +77,11 @@ function toJson(value: unknown): string {
   }
   if (Array.isArray(value)) {
     if (Object.keys(value).length !== value.length) throw new TypeError("it contains an array with gaps or with named fields");
-    return `[${Array.from(value, toJson).join(",")}]`;
+    return `[${Array.from(value, (element, i) => toJson(element, rewrite, rewrite ? `${path}[${i}]` : "")).join(",")}]`;
   }
-  const fields = Object.entries(value).map(([name, field]) => `${JSON.stringify(name)}:${toJson(field)}`);
+  const fields = Object.entries(value).map(([name, field]) => {
+    const quoted = JSON.stringify(name);
+    return `${quoted}:${toJson(field, rewrite, rewrite ? `${path}.${quoted}` : "")}`;
+  });
   return `{${fields.join(",")}}`;
-}
-
-/** Returns an integer in valid JSON that would have other digits after it was parsed and written again. */
-export function findInexactInteger(json: string): string | undefined {
-  for (const [token = ""] of json.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g)) {
-    if (/^-?\d{16,}$/.test(token) && String(Number(token)) !== token) return token;
-  }
-  return undefined;
 }

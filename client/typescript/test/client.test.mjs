@@ -645,12 +645,58 @@ virtual("deletePrefix continues while it makes progress", async () => {
 
 virtual("an integer that a number would round is refused", async () => {
   const respond = (value) => () => new Response(`{"context":"7","values":[{"value":${value},"content_type":"application/json"}]}`);
-  const { db, requests } = scripted([respond('{"id":1234567890123456789}')]);
-  await assert.rejects(db.update("b", "k", ({ value }) => value), InexactNumberError);
-  assert.equal(requests.length, 1);
+  const read = await scripted([respond('{"id":1234567890123456789}')]).db.get("b", "k");
+  assert.throws(() => read.value, InexactNumberError);
   for (const exact of [2 ** 60, "[1234567890123456789", 0.12345678901234567]) {
     assert.equal((await scripted([respond(JSON.stringify(exact))]).db.get("b", "k")).value, exact);
   }
+});
+
+const storedJson = (...texts) => `{"context":"7","values":[${texts.map((text) => `{"value":${text},"content_type":"application/json"}`)}]}`;
+
+// Returns what an update of these siblings writes.
+async function rewritten(texts, merge) {
+  const { db, requests } = scripted([() => new Response(storedJson(...texts)), ok]);
+  await db.update("b", "k", merge);
+  return requests[1].body;
+}
+
+virtual("an update keeps the digits of numbers", async () => {
+  const numbers = ["19.99", "1.10", "1.0", "1E3", "-0", "-0.0", "1e400", "1e-400", "1.234567890123456789", "9007199254740993.0", "-18446744073709551615"];
+  for (const number of numbers) {
+    const stored = `{"n":${number},"__proto__":[{"s":"\\"1.10","n":${number}}],"name":"old"}`;
+    assert.equal(await rewritten([stored], ({ value }) => ({ ...value, name: "new" })), stored.replace("old", "new"));
+  }
+  const [a, b] = ["0.10000000000000000001", "0.10000000000000000002"];
+  const long = '{"n":1.234567890123456789}';
+  for (const [stored, merge, want] of [
+    [[`[${a},0.1,${b},2.50,3.0]`], ({ value }) => value.reverse(), `[3.0,2.50,${b},0.1,${a}]`],
+    [[`{"a":${a},"b":${b},"c":1.10}`], ({ value }) => ({ a: value.b, b: value.a, d: value.c }), `{"a":${b},"b":${a},"d":1.10}`],
+    [[`[${a}]`, `[${b},${a}]`], ({ values }) => [...new Set(values.flat())], `[${a},${b}]`],
+    [['{"price":1.0,"tiny":1e-400,"n":2}'], ({ value }) => ({ ...value, n: 1, m: 0 }), '{"price":1.0,"tiny":1e-400,"n":1,"m":0}'],
+    [["[0]", "[1e-400]"], ({ values }) => values.flat(), "[0,1e-400]"],
+    [["[1.0,1]"], ({ value }) => value, "[1.0,1]"],
+    [["9007199254740992"], ({ value }) => value + 1n, "9007199254740993"],
+    [[a], ({ value }) => value * 2, "0.2"],
+    [[long], ({ value }) => structuredClone(value), long],
+    [[long], ({ value }) => JSON.parse(JSON.stringify(value)), long],
+  ]) {
+    assert.equal(await rewritten(stored, merge), want);
+  }
+});
+
+virtual("an update fails rather than change a number", async () => {
+  for (const stored of ["[1e-400]", "[1e400]", "[1.234567890123456789,1.234567890123456788]"]) {
+    await assert.rejects(rewritten([stored], ({ value }) => structuredClone(value)), InvalidArgumentError);
+  }
+  await assert.rejects(rewritten(["9007199254740992"], ({ value }) => value + 1), TypeError);
+});
+
+virtual("a transaction keeps the digits of numbers", async () => {
+  const stored = '{"id":1234567890123456789,"n":[1.0,1e-400]}';
+  const { db, requests } = scripted([() => new Response(`{"results":[${storedJson(stored)}]}`), json({ results: [{}, {}] })]);
+  await db.transact([["b", "from"]], (txn) => txn.put("b", "to", txn.get("b", "from").value));
+  assert.ok(requests[1].body.includes(stored), requests[1].body);
 });
 
 virtual("an update keeps the latest expiry of its siblings", async () => {

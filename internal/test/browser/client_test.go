@@ -27,7 +27,8 @@ func TestTypeScriptClient(t *testing.T) {
 		all[0].Args = append(all[0].Args, "--cors-origins", site)
 	})[0].URL()
 	request(t, "PUT", node+"/v1/buckets/exact", `{"consistency":"linearizable"}`)
-	b := open(t, site, "status of 401", "status of 404", "status of 412", "net::ERR_")
+	request(t, "PUT", node+"/v1/buckets/merged", `{"resolve":"merge"}`)
+	b := open(t, site, "status of 401", "status of 404", "status of 412", "status of 503", "net::ERR_")
 
 	// run returns the result of a function body as a string, or the class and the code of its error.
 	run := func(address, body string) string {
@@ -57,7 +58,7 @@ func TestTypeScriptClient(t *testing.T) {
 		return second.token > first.token`))
 	assert.Equal(t, "PreconditionFailedError precondition_failed", run(node, `await db.put('exact', 'watched', 0, { ifAbsent: true })`))
 	assert.Equal(t, "NotAppliedError unauthenticated", run(node, `await new Client(address, { password: 'wrong' }).put('plain', 'k', 0)`))
-	assert.Equal(t, "OutcomeUnknownError no_answer", run("http://127.0.0.1:2", `await db.put('plain', 'k', 0)`), "a refused connection")
+	assert.Equal(t, "NotAppliedError unreachable", run("http://127.0.0.1:2", `await db.put('plain', 'k', 0)`), "a refused connection")
 
 	assert.Equal(t, "true,1", run(loseFirstWrite(t, node), `
 		const { replayed } = await db.patch('exact', 'counter', { n: { $add: 1 } }, { once: true })
@@ -66,6 +67,26 @@ func TestTypeScriptClient(t *testing.T) {
 	// The browser's second copy conflicts with the first, which must not start the update again.
 	assert.Contains(t, run(loseFirstWrite(t, node), `await db.update('exact', 'new', ({ value = 0 }) => value + 1)`), "OutcomeUnknownError")
 	assert.Equal(t, "1", request(t, "GET", node+"/v1/kv/exact/new?raw=true", ""))
+
+	for key, write := range map[string]string{
+		"merged/patch": `await db.patch('merged', 'patch', { n: { $add: 1 } })`,
+		"exact/patch":  `await db.patch('exact', 'patch', { n: { $add: 1 } })`,
+		"merged/batch": `await db.batch('merged', [{ patch: 'batch', value: { n: { $add: 1 } } }])`,
+		"plain/update": `await db.update('plain', 'update', () => ({ n: 1 }))`,
+	} {
+		assert.Equal(t, "OutcomeUnknownError ticket_refused", run(loseFirstWrite(t, node), write), key)
+		assert.JSONEq(t, `{"n":1}`, request(t, "GET", node+"/v1/kv/"+key+"?raw=true", ""), key)
+	}
+}
+
+func TestConsoleWriteIsAppliedOnce(t *testing.T) {
+	node := cluster(t, 1, nil)[0].URL()
+	b := open(t, loseFirstWrite(t, node), "status of 503")
+	outcome := eval[string](b, `import('/console/api.js')
+		.then(({ request }) => request('/v1/kv/b/k', { method: 'PUT', body: 'text', headers: { 'Rondo-Context': 'none' } }))
+		.then(() => 'applied', (problem) => problem.document.code + ' ' + problem.hasUnknownOutcome)`)
+	assert.Equal(t, "ticket_refused true", outcome)
+	assert.Equal(t, "text", request(t, "GET", node+"/v1/kv/b/k?raw=true", ""), "there is no sibling")
 }
 
 // serveTypeScriptClient compiles the client, and returns the URL of an empty page beside its modules.
@@ -91,7 +112,7 @@ func loseFirstWrite(t *testing.T, node string) string {
 	forward := httputil.NewSingleHostReverseProxy(target)
 	var lost atomic.Bool
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		isWrite := r.Method == http.MethodPut || r.Method == http.MethodPatch
+		isWrite := r.Method == http.MethodPut || r.Method == http.MethodPatch || r.Method == http.MethodPost
 		if isWrite && lost.CompareAndSwap(false, true) {
 			forward.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
