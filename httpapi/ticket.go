@@ -2,9 +2,11 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -90,14 +92,7 @@ func (x *serverCall) redeemTicket() error {
 		return problem.Invalid("invalid %s header: send it once, with a ticket from GET /v1/ticket", ticketHeader)
 	}
 
-	wasValid := false
-	if config := &x.server.config; issuer == config.NodeID {
-		wasValid = x.server.tickets.redeem(number)
-	} else if config.RPC != nil {
-		ctx, cancel := x.Context()
-		defer cancel()
-		wasValid, err = redeemMethod.Call(ctx, config.RPC, ring.NodeID(issuer), number)
-	}
+	wasValid, err := x.redeemAt(ring.NodeID(issuer), number)
 	if err != nil {
 		return ticketError(fmt.Sprintf("cannot reach the node that issued the ticket (%v)", err))
 	}
@@ -106,6 +101,21 @@ func (x *serverCall) redeemTicket() error {
 	}
 	x.Response.Header()[ticketHeader] = values
 	return nil
+}
+
+// redeemAt redeems a ticket at its issuer, and reports whether it was valid.
+func (x *serverCall) redeemAt(issuer ring.NodeID, number uint64) (bool, error) {
+	config := &x.server.config
+	if string(issuer) == config.NodeID {
+		return x.server.tickets.redeem(number), nil
+	}
+	// The transport keeps state for every ID that is called, so clients must not be able to invent any.
+	if !slices.ContainsFunc(config.Nodes(), func(node rpc.Node) bool { return node.ID == issuer }) {
+		return false, errors.New("it is not a member")
+	}
+	ctx, cancel := x.Context()
+	defer cancel()
+	return redeemMethod.Call(ctx, config.RPC, issuer, number)
 }
 
 func ticketError(cause string) error {

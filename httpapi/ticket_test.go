@@ -43,6 +43,7 @@ func (c *ticketCluster) start(id ring.NodeID) {
 	}
 	c.servers[id] = newServer(c.t, f, func(config *Config) {
 		config.NodeID = string(id)
+		config.Nodes = func() []rpc.Node { return []rpc.Node{{ID: "n1"}, {ID: "n2"}} }
 		config.RPC = rpc.NewMux(id, c)
 	})
 }
@@ -113,6 +114,10 @@ func TestMalformedTicketIsRefused(t *testing.T) {
 	for _, ticket := range []string{"", "undefined", "n1.", "n1.xyz"} {
 		assert.Equal(t, http.StatusBadRequest, c.put("n1", ticket).Code, ticket)
 	}
+}
+
+func TestTicketOfUnknownNodeIsRefusedWithoutACall(t *testing.T) {
+	assert.Contains(t, newTicketCluster(t).put("n1", "n9.1").Body.String(), "it is not a member")
 }
 
 func TestUnusedTicketsAreForgotten(t *testing.T) {
