@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -152,7 +153,7 @@ func (m *Membership) notMemberReason(l *ring.Layout) string {
 	default:
 		return fmt.Sprintf("not a member of ring %d yet: %s", l.Version(), m.notJoinedReason())
 	}
-	return fmt.Sprintf(`%s: this node coordinates requests and owns no data; add it again with POST /v1/cluster/ring {"add":[%q]} (rondo ring add %[2]s)`, cause, m.config.Name)
+	return fmt.Sprintf(`%s: this node coordinates requests and owns no data; add it again with POST /v1/cluster/ring {"add":[%q]} (rondo ring add %s)`, cause, m.config.Name, humanize.Arguments("", m.config.Name))
 }
 
 // notJoinedReason returns why this node has not been added automatically yet.

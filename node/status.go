@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
@@ -29,7 +30,7 @@ func (in *instance) Ready() (bool, string) {
 	}
 	why := impairments[first].Message
 	if losses := in.unresolvedLossIDs(); len(losses) > 0 {
-		why += fmt.Sprintf(`; data that other replicas have is recovered automatically, so wait first; to give up data that no other node has: POST /v1/node?node=%s {"accept_loss":%q} (rondo accept-loss %s --node %s)`, url.QueryEscape(in.nodeName(in.store.NodeID())), losses[0], losses[0], in.advertised.http)
+		why += fmt.Sprintf(`; data that other replicas have is recovered automatically, so wait first; to give up data that no other node has: POST /v1/node?node=%s {"accept_loss":%q} (rondo accept-loss %s --node %s)`, url.QueryEscape(in.nodeName(in.store.NodeID())), losses[0], losses[0], humanize.ShellQuote(in.advertised.http))
 	}
 	return false, why
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/storage/fields"
 )
@@ -85,7 +86,7 @@ func (im *Import) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
 		return func(line []byte) (string, error) { return keyFromJSONField(line, field) }, nil
 	}
 	if partitionKey := table.Key.Names()[0]; field != partitionKey {
-		return nil, invalid(fmt.Errorf("bucket %s is a DynamoDB table: use %s %q, which is its partition key", im.options.Bucket, im.engine.Terms.KeyField, partitionKey))
+		return nil, invalid(fmt.Errorf("bucket %s is a DynamoDB table: use %s %s, which is its partition key", im.options.Bucket, im.engine.Terms.KeyField, humanize.ShellQuote(partitionKey)))
 	}
 	return func(line []byte) (string, error) {
 		if len(line) > maxItemLine {

@@ -78,12 +78,7 @@ func (b *bucket) setAdvice(choice *api.Choice, changes ...setting) {
 		flags = append(flags, "--"+change.name, change.level)
 	}
 	choice.Request = fmt.Sprintf("PATCH /v1/buckets/%s {%s}", b.name, strings.Join(fields, ","))
-
-	arguments := b.name + " " + strings.Join(flags, " ")
-	if strings.HasPrefix(b.name, "-") {
-		arguments = strings.Join(flags, " ") + " -- " + b.name
-	}
-	choice.Command = "rondo buckets set " + arguments
+	choice.Command = "rondo buckets set " + humanize.Arguments(strings.Join(flags, " "), b.name)
 }
 
 func (b *bucket) readOne() api.Choice {

@@ -85,7 +85,7 @@ func TestImportDerivesTheKeysOfItems(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lines")
 	require.NoError(t, os.WriteFile(file, []byte(`{"pk":"a/b","sk":3}`+"\n"+`{"pk":"no sort key"}`), 0o600))
 	output, _ := c.rondo("import", c.table, file, "--key-field", "sk")
-	wantContains(t, output, `use --key-field "pk"`)
+	wantContains(t, output, `use --key-field pk,`)
 	output, _ = c.rondo("import", c.table, file, "--key-field", "pk")
 	wantContains(t, output, "imported 1 record", "line 2")
 	c.want("Scan", "", `{"Count":1,"ScannedCount":1,"Items":[{"pk":{"S":"a/b"},"sk":{"N":"3"}}]}`)

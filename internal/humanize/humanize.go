@@ -11,16 +11,20 @@ import (
 )
 
 // Quote returns a key or name for a terminal: in quotes if it has characters that are not
-// printable.
+// printable, or could be mistaken for a quoted one.
 func Quote(s string) string {
 	if s == "" {
 		return `""`
 	}
-	isPrintable := utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
-	if isPrintable && s == strings.TrimSpace(s) {
+	if IsPrintable(s) && s == strings.TrimSpace(s) && s[0] != '"' {
 		return s
 	}
 	return strconv.Quote(s)
+}
+
+// IsPrintable reports whether s is UTF-8 that consists of visible characters and blanks.
+func IsPrintable(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
 }
 
 // Bytes formats a size: 812 B, 3.4 KiB.

@@ -6,7 +6,7 @@
 import { baseURL, clearCredentials, loginName, setCredentials } from './api.js'
 import * as clusterPage from './cluster.js'
 import { h, mount, redraw, render } from './dom.js'
-import { sentence, time } from './format.js'
+import { sentence, shellQuote, time } from './format.js'
 import { healthBadge } from './health.js'
 import { keyHash, parseKey } from './keys.js'
 import { mayLeave, resetView, route } from './router.js'
@@ -227,9 +227,10 @@ function otherNodeLinks() {
 /** The command that shows the same information in a terminal. */
 function curlFooter(path) {
   if (!path) return null
-  // A quote in a key or a user name must not end the shell's quoting.
-  const user = loginName() ? `-u '${loginName().replaceAll("'", '')}' ` : ''
-  const command = `curl ${user}'${(baseURL + path).replaceAll("'", '%27')}'`
+  const user = loginName() ? `-u ${shellQuote(loginName())} ` : ''
+  // curl would expand brackets and braces to several URLs.
+  const url = baseURL + path.replace(/[[\]{}]/g, encodeURIComponent)
+  const command = `curl ${user}${shellQuote(url)}`
   return h('footer', {},
     h('span', { class: 'soft' }, 'Show this with curl'),
     h('code', {}, command),

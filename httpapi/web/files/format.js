@@ -130,3 +130,8 @@ function generatedColors(index) {
 export function assignNodeColors(names) {
   for (const name of names.toSorted(compareNames)) nodeColor(name)
 }
+
+/** Text as one word of a shell command. Backslashes go outside the quotes, for the sake of fish. */
+export function shellQuote(text) {
+  return `'${text.replace(/['\\]/g, "'\\$&'")}'`
+}

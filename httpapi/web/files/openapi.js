@@ -1,6 +1,8 @@
 // Reads an OpenAPI 3.1 document. It supports what Rondo's own document uses, in which all
 // references are local.
 
+import { shellQuote } from './format.js'
+
 const methods = ['get', 'head', 'put', 'patch', 'post', 'delete']
 
 /** Returns the object to which a reference points. Any other object is returned as it is. */
@@ -67,16 +69,12 @@ export function curlCommand(operation, baseURL) {
   const words = ['curl']
   if (operation.method === 'HEAD') words.push('--head')
   else if (operation.method !== 'GET') words.push('-X', operation.method)
-  words.push(quote(baseURL + path + (query.size > 0 ? `?${query}` : '')))
+  words.push(shellQuote(baseURL + path + (query.size > 0 ? `?${query}` : '')))
 
   const [body] = Object.values(operation.requestBody?.content ?? {})
   if (body) {
-    words.push('-H', quote('Content-Type: application/json'))
-    words.push('-d', quote(JSON.stringify(body.example)))
+    words.push('-H', shellQuote('Content-Type: application/json'))
+    words.push('-d', shellQuote(JSON.stringify(body.example)))
   }
   return words.join(' ')
-}
-
-function quote(word) {
-  return `'${word.replaceAll("'", `'\\''`)}'`
 }

@@ -4,7 +4,7 @@
 import { send } from './api.js'
 import { confirmed } from './confirm.js'
 import { h, redraw } from './dom.js'
-import { bytes, list, nodeColor, plural, sentence } from './format.js'
+import { bytes, list, nodeColor, plural, sentence, shellQuote } from './format.js'
 import { button, messageBar, runChange } from './forms.js'
 import { ringPicture } from './ring_picture.js'
 import { viewState } from './router.js'
@@ -244,15 +244,14 @@ function joinCommand({ isLoopback, isSecured }) {
     ? nextLoopbackNode(members)
     : { identity: '--data ./data', host: '0.0.0.0', port: 7070 }
   const seeds = members.filter((member) => member.health === 'alive').slice(0, 3)
-  const quotedCluster = `'${cluster.replaceAll("'", `'\\''`)}'`
   const lines = [
     'rondo serve',
     node.identity,
-    `--cluster ${quotedCluster}`,
+    `--cluster ${shellQuote(cluster)}`,
     `--http ${node.host}:${node.port}`,
     `--peer ${node.host}:${node.port + 1}`,
     `--gossip ${node.host}:${node.port + 2}`,
-    `--join ${seeds.map((member) => member.gossip).join(',')}`,
+    `--join ${shellQuote(seeds.map((member) => member.gossip).join(','))}`,
   ]
   if (regions.length > 1 || regions[0].name !== 'default') lines.push(`--region ${regions[0].name}`)
   if (isSecured) lines.push('--secret-file ./secret')
