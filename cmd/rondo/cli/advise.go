@@ -24,7 +24,7 @@ that all nodes have served in the last five to ten minutes:
 For each, it estimates the latency saved, the stale reads and the node failures
 that requests would survive. It changes nothing, and ends with the commands that
 apply the choices. Without BUCKET, it shows only the figures, for the ten
-busiest buckets.
+busiest buckets; if there are more, a script gets exit code 1.
 
 It requires permission to read the whole bucket, or to observe the cluster.
 This command is a preview, and may change in a minor release.
@@ -52,7 +52,7 @@ func newAdviseCommand(s *shell.Session) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return s.PrintResult(advice, adviceNotesText(advice)+adviceOverviewText(advice))
+			return printAdvice(s, advice, adviceNotesText(advice)+adviceOverviewText(advice))
 		}
 
 		advice, err := admin.Advice(cmd.Context(), c, args[0])
@@ -68,9 +68,24 @@ func newAdviseCommand(s *shell.Session) *cobra.Command {
 		for _, bucket := range advice.Buckets {
 			text += bucketAdviceText(bucket, advice.WindowS)
 		}
-		return s.PrintResult(advice, text)
+		return printAdvice(s, advice, text)
 	})
 	return cmd
+}
+
+// printAdvice prints advice, and fails if it lacks nodes or, for a script, buckets.
+func printAdvice(s *shell.Session, advice *api.Advice, text string) error {
+	if err := s.PrintResult(advice, text); err != nil {
+		return err
+	}
+	if len(advice.Unreachable) > 0 {
+		return shell.IncompleteError("it lacks the samples of " + shell.Plural(len(advice.Unreachable), "node"))
+	}
+	if advice.MoreBuckets > 0 && !s.IsInteractive() {
+		err := fmt.Errorf("the result lacks %s with fewer requests", shell.Plural(advice.MoreBuckets, "bucket"))
+		return shell.ErrorWithExitCode(shell.ExitFailure, err, "run rondo advise BUCKET for each bucket")
+	}
+	return nil
 }
 
 func adviceNotesText(advice *api.Advice) string {
@@ -92,7 +107,7 @@ func adviceOverviewText(advice *api.Advice) string {
 	if advice.MoreBuckets > 0 {
 		text += fmt.Sprintf("Not shown: %s with fewer requests.\n", shell.Plural(advice.MoreBuckets, "bucket"))
 	}
-	return text + "For the risks, and the commands that apply a choice: rondo advise " + advice.Buckets[0].Bucket + "\n"
+	return text + "For the risks, and the commands that apply a choice: " + shell.Command("rondo advise", "", advice.Buckets[0].Bucket) + "\n"
 }
 
 // bucketAdviceText returns the figures of one bucket, their explanation, and the commands.

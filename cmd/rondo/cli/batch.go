@@ -78,7 +78,7 @@ func getMany(ctx context.Context, s *shell.Session, c *client.Client, f *keyFlag
 // printObjects prints keys as a table or, with -o json, as one line each.
 func printObjects(s *shell.Session, objects []api.Object) error {
 	if !s.JSON {
-		return s.PrintText(valuesText(objects))
+		return s.PrintText(valuesText(s, objects))
 	}
 	for i := range objects {
 		if err := s.Print(objectJSONLine(&objects[i])); err != nil {

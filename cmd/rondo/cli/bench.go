@@ -32,7 +32,7 @@ omission). On Linux, --pid also measures the CPU time that those processes use
 per operation.
 
 By default, the keys are "key000000000000" and up, in the bucket "bench". Ctrl-C
-ends the run and prints the results so far.`
+ends the run, prints the results so far, and exits with 1.`
 
 const benchExamples = `  rondo bench --load --keys 100000 --mix 50 --duration 30s
   rondo bench --mix 90 --rate 5000 --dist zipf --r 1 --w quorum --dw 0
@@ -158,6 +158,9 @@ func runBench(ctx context.Context, s *shell.Session, config load.Config) error {
 	}
 	if succeeded == 0 && failed > 0 {
 		return shell.ErrorWithExitCode(shell.ExitUnavailable, errors.New("bench: no operation succeeded"), "rondo status")
+	}
+	if runErr == nil && result.Interrupted {
+		return fmt.Errorf("bench: %w", shell.ErrInterrupted)
 	}
 	return runErr
 }

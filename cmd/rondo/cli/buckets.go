@@ -31,7 +31,8 @@ const bucketsExamples = `  rondo buckets
   rondo buckets drop sessions`
 
 const bucketListHelp = `List the buckets that have keys or settings, with their settings and their
-approximate key count. For the size of a bucket in bytes, measure its export.`
+approximate key count. For the size of a bucket in bytes, measure its export.
+The exit code is 4 if too few replicas respond to confirm the list.`
 
 const bucketListExamples = `  rondo buckets list -o json`
 
@@ -41,11 +42,14 @@ func newBucketsCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if buckets.Partial {
-			s.Logf("warning: buckets may be missing, because too few replicas are available; rondo status shows which nodes are down or recovering")
-		}
 		text := cmp.Or(bucketTable(buckets.All(), buckets.Estimates), "No buckets yet. Buckets are created on first write.\n")
-		return s.PrintResult(buckets, text)
+		if err := s.PrintResult(buckets, text); err != nil {
+			return err
+		}
+		if buckets.Partial {
+			return shell.IncompleteError("buckets may be missing, because too few replicas are available")
+		}
+		return nil
 	})
 
 	cmd := &cobra.Command{
@@ -339,7 +343,7 @@ func newBucketResetCommand(s *shell.Session) *cobra.Command {
 			if err := admin.ResetBucket(cmd.Context(), c, args[0]); err != nil {
 				return err
 			}
-			return s.Print(fmt.Sprintf("Reset %[1]s to the default settings. Its keys were kept; to delete them, run: rondo empty %[1]s\n", args[0]))
+			return s.Print(fmt.Sprintf("Reset %s to the default settings. Its keys were kept; to delete them, run: %s\n", args[0], shell.Command("rondo empty", "", args[0])))
 		}),
 	}
 }

@@ -25,7 +25,8 @@ Up to two further nodes always appear as fallback replicas. They normally have
 nothing, but may hold a hint for an owner that was down, or data from an earlier
 ring.
 
-The command requires read access to the key.`
+The command requires read access to the key. The exit code is 4 if a replica
+does not respond.`
 
 const explainExamples = `  rondo explain carts alice
   rondo explain carts alice -o json | jq '.replicas[] | [.role, .digest]'`
@@ -52,14 +53,22 @@ func newExplainCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.PrintResult(explanation, explainText(bucket, key, explanation))
+		if err := s.PrintResult(explanation, explainText(s, bucket, key, explanation)); err != nil {
+			return err
+		}
+		for _, replica := range explanation.Replicas {
+			if replica.Error != "" {
+				return shell.IncompleteError("it lacks what " + shell.Quote(replica.Node) + " stores")
+			}
+		}
+		return nil
 	}))
 	return cmd
 }
 
 // explainText says whether the replicas are in sync and where the key is on the ring, and lists the
 // state of each replica.
-func explainText(bucket, key string, explanation *api.Explanation) string {
+func explainText(s *shell.Session, bucket, key string, explanation *api.Explanation) string {
 	replicas := explanation.Replicas
 	table := shell.NewTable("NODE", "ROLE", "CONTENTS", "DIGEST", "NEWEST VERSION", "MS", "ERROR", "VALUE")
 	if slices.ContainsFunc(replicas, func(r api.ReplicaState) bool { return r.Region != replicas[0].Region }) {
@@ -70,7 +79,7 @@ func explainText(bucket, key string, explanation *api.Explanation) string {
 		preview := ""
 		if len(replica.Values) > 0 {
 			newestVersion = replica.Values[0].Version
-			preview = shell.PreviewValue(replica.Values[0])
+			preview = s.FormatValue(replica.Values[0])
 		}
 		latency := fmt.Sprintf("%.2f", replica.MS)
 		table.AddRegionRow(replica.Region, replica.Node, replica.Role, replicaContents(replica), replica.Digest, newestVersion, latency, replica.Error, preview)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 func TestSyncSummary(t *testing.T) {
@@ -41,7 +42,7 @@ func TestSyncSummary(t *testing.T) {
 
 func TestExplainShowsLock(t *testing.T) {
 	locked := api.ReplicaState{Tombstones: 1, Lock: &api.TxnLock{Transaction: "slot@7", Since: time.Unix(60, 0)}}
-	text := explainText("b", "k", &api.Explanation{Replicas: []api.ReplicaState{locked, {}, locked}})
+	text := explainText(&shell.Session{}, "b", "k", &api.Explanation{Replicas: []api.ReplicaState{locked, {}, locked}})
 	assert.Equal(t, 1, strings.Count(text, "Locked since 1970-01-01T00:01:00Z by transaction slot@7."), text)
 	assert.Equal(t, 2, strings.Count(text, "1 tombstone, locked"), text)
 }

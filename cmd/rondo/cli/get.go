@@ -19,12 +19,12 @@ import (
 
 const getHelp = `Read one or more keys.
 
-If the key has one version, its value is printed unchanged. Concurrent writes
-leave several versions (siblings), which a terminal shows as a table, newest
-first. If the output is a file or a pipe, or with -o raw, the command prints
-nothing and exits with 1, so that a script never mistakes one sibling for the
-whole value. To resolve siblings, merge them and put the result with the same
---context-file.
+If the key has one version, its value is printed, byte for byte if the output is
+a file or a pipe. Concurrent writes leave several versions (siblings), which a
+terminal shows as a table, newest first. If the output is a file or a pipe, or
+with -o raw, the command prints nothing and exits with 1, so that a script never
+mistakes one sibling for the whole value. To resolve siblings, merge them and
+put the result with the same --context-file.
 
 If the key does not exist, the context that --context-file saves covers no
 versions, so a write with it replaces nothing.
@@ -119,20 +119,19 @@ func keyNotFoundError(ctx context.Context, s *shell.Session, bucket string, resp
 // printObject prints a key that has at least one version. It refuses to print siblings where a
 // script expects a single value, and to print binary data to a terminal.
 func printObject(s *shell.Session, object *api.Object) error {
-	interactive := s.Output == "" && shell.IsTerminal(s.Stdout)
+	interactive := s.Output == "" && s.IsInteractive()
 	hasSiblings := len(object.Values) > 1
 	newest := object.Values[0]
-	keyArgs := object.Bucket + " " + formatKeyArgument(string(object.Key))
 
 	switch {
 	case s.JSON, s.Output == "table", interactive && hasSiblings:
-		return s.PrintResult(object, versionsText(object, keyArgs))
+		return s.PrintResult(object, versionsText(s, object))
 	case hasSiblings:
 		err := fmt.Errorf("%s has %d concurrent versions, so there is no single value to print", shell.Quote(string(object.Key)), len(object.Values))
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, "rondo get "+keyArgs+" -o table --context-file FILE shows them and how to resolve them")
+		return shell.ErrorWithExitCode(shell.ExitFailure, err, keyCommand("rondo get", "-o table --context-file FILE", object)+" shows them and how to resolve them")
 	case interactive && !utf8.Valid(newest.Data):
 		err := fmt.Errorf("the value is %d bytes of %s, which a terminal cannot show", len(newest.Data), newest.ContentType)
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, "redirect it to a file (> FILE), or force it with -o raw")
+		return shell.ErrorWithExitCode(shell.ExitFailure, err, "redirect it to a file (> FILE), or show it with escapes with -o raw")
 	case interactive:
 		return s.Print(shell.WithNewline(newest.Data))
 	}
@@ -140,8 +139,7 @@ func printObject(s *shell.Session, object *api.Object) error {
 }
 
 // versionsText lists the versions of a key, newest first, and explains how to resolve siblings.
-// keyArgs is the bucket and key as they would be typed on the command line.
-func versionsText(object *api.Object, keyArgs string) string {
+func versionsText(s *shell.Session, object *api.Object) string {
 	anyExpires := slices.ContainsFunc(object.Values, func(v api.Value) bool { return !v.Expires.IsZero() })
 	header := []any{"#", "MODIFIED"}
 	if anyExpires {
@@ -153,7 +151,7 @@ func versionsText(object *api.Object, keyArgs string) string {
 		if anyExpires {
 			row = append(row, expiryText(value.Expires))
 		}
-		table.AddRow(append(row, value.ContentType, len(value.Data), value.Version, shell.PreviewValue(value))...)
+		table.AddRow(append(row, value.ContentType, len(value.Data), value.Version, s.FormatValue(value))...)
 	}
 
 	if len(object.Values) == 1 {
@@ -161,9 +159,9 @@ func versionsText(object *api.Object, keyArgs string) string {
 	}
 	return table.String() + fmt.Sprintf(`
 %d versions were written concurrently. To resolve them, read them in full, and then replace them:
-  rondo get %[2]s --context-file FILE -o json
-  rondo put %[2]s MERGED --context-file FILE
-`, len(object.Values), keyArgs)
+  %s
+  %s
+`, len(object.Values), keyCommand("rondo get", "--context-file FILE -o json", object), keyCommand("rondo put", "--context-file FILE", object, "MERGED"))
 }
 
 // expiryText formats an expiry time. It returns "" for the zero time, which means "never".

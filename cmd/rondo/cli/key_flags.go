@@ -149,11 +149,13 @@ func (f *keyFlags) loadContext() (string, error) {
 	return token, nil
 }
 
-// formatKeyArgument formats a key for a suggested command line, with --key-base64 if it cannot be
-// typed.
-func formatKeyArgument(key string) string {
-	if shell.Quote(key) == key {
-		return key
+// keyCommand returns a suggested command line for the key of object, with --key-base64 if the key cannot
+// be typed or looks like a flag.
+func keyCommand(name, flags string, object *api.Object, moreArgs ...string) string {
+	key := string(object.Key)
+	if shell.Quote(key) != key || strings.HasPrefix(key, "-") {
+		name += " --key-base64"
+		key = base64.StdEncoding.EncodeToString([]byte(key))
 	}
-	return "--key-base64 " + base64.StdEncoding.EncodeToString([]byte(key))
+	return shell.Command(name, flags, append([]string{object.Bucket, key}, moreArgs...)...)
 }

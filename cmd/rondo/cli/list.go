@@ -20,9 +20,12 @@ import (
 
 const listHelp = `List the keys of a bucket in ring order, which is not alphabetical.
 
-The output has one key per line. A key that is not printable appears as a quoted
-Go string, or as base64 with -o json. -o raw prints the raw bytes of each key,
-followed by a newline. -o json prints one response per page of up to 1,000 keys.
+A file or a pipe receives all keys, and a terminal the first 100.
+
+The output has one key per line. A key that is not printable, or that starts
+with a double quote, appears as a quoted Go string. -o raw prints the bytes of
+each key, and fails at a key that contains a newline. -o json prints one
+response per page of up to 1,000 keys, with binary keys as base64.
 
 For sorted results, use --by, or a --prefix that contains the bucket's group
 delimiter. See docs/api/indexes.md and docs/api/listing.md.`
@@ -33,7 +36,10 @@ const listExamples = `  rondo list carts
   rondo list customers --by email --is ada@example.org
   rondo list issues --by tenant,status,created --is acme --is open --reverse
   rondo list carts --count
-  rondo list carts --all -o raw > keys.txt`
+  rondo list carts -o raw > keys.txt`
+
+// keysOnTerminal is the default of --limit for a terminal.
+const keysOnTerminal = 100
 
 // listFlags holds the flags of "rondo list".
 type listFlags struct {
@@ -71,10 +77,10 @@ func newListCommand(s *shell.Session) *cobra.Command {
 	flags.StringVar(&f.to, "to", "", "exclusive upper bound `TEXT`, like --from")
 	flags.BoolVar(&f.reverse, "reverse", false, "list in descending order; only in a group or with --by")
 	flags.BoolVar(&f.keys.base64, "key-base64", false, "--prefix, --from and --to are base64-encoded, for binary keys")
-	flags.IntVar(&f.limit, "limit", 100, "list at most `N` keys")
+	flags.IntVar(&f.limit, "limit", 0, "list at most `N` keys (default: 100 on a terminal, otherwise all)")
 	flags.BoolVar(&f.all, "all", false, "list all keys, ignoring --limit")
 	flags.StringVar(&f.cursor, "cursor", "", "continue from the `CURSOR` that a previous listing printed")
-	flags.BoolVar(&f.values, "values", false, "also show the newest version of each key")
+	flags.BoolVar(&f.values, "values", false, "also show the versions of each key, newest first")
 	flags.BoolVar(&f.count, "count", false, "print only the number of matching keys, however many there are")
 	flags.StringVar(&f.r, "r", "", "`COUNT` of replicas that must respond: 1 to n, one, local, quorum, each or all")
 	s.AddOutputFlag(flags, "table", "json", "raw")
@@ -83,14 +89,18 @@ func newListCommand(s *shell.Session) *cobra.Command {
 		if f.count {
 			return countKeys(cmd, s, c, args[0], &f)
 		}
-		if f.limit < 1 {
+		hasLimit := flags.Changed("limit")
+		if hasLimit && f.limit < 1 {
 			return shell.UsageError(fmt.Errorf("--limit %d: must be at least 1", f.limit))
 		}
 		if f.values && s.Output == "raw" {
 			return shell.UsageError(errors.New("--values requires -o table or json; for raw values, use \"rondo get -o raw\" or \"rondo export\""))
 		}
-		if f.all {
+		switch {
+		case f.all, !hasLimit && !s.IsInteractive():
 			f.limit = math.MaxInt
+		case !hasLimit:
+			f.limit = keysOnTerminal
 		}
 		return listKeys(cmd.Context(), s, c, args[0], &f)
 	})
@@ -159,13 +169,13 @@ func listKeys(ctx context.Context, s *shell.Session, c *client.Client, bucket st
 	}
 
 	printed := 0
-	formatKeys := func(keys []api.Key) string { return keysText(keys, s.Output) }
-	formatObjects := func(objects []api.Object) string {
-		table := valuesText(objects)
+	formatKeys := func(keys []api.Key) (string, error) { return keysText(keys, s.Output) }
+	formatObjects := func(objects []api.Object) (string, error) {
+		table := valuesText(s, objects)
 		if printed > 0 {
 			_, table, _ = strings.Cut(table, "\n") // only the first page has the header
 		}
-		return table
+		return table, nil
 	}
 
 	cursor := f.cursor
@@ -198,41 +208,47 @@ func listKeys(ctx context.Context, s *shell.Session, c *client.Client, bucket st
 
 // fetchAndPrintPage fetches and prints one page. It returns the number of keys in it, and the
 // cursor of the next page, which is empty after the last one.
-func fetchAndPrintPage[T any](ctx context.Context, s *shell.Session, c *client.Client, bucket string, query url.Values, format func([]T) string) (count int, cursor string, err error) {
+func fetchAndPrintPage[T any](ctx context.Context, s *shell.Session, c *client.Client, bucket string, query url.Values, format func([]T) (string, error)) (count int, cursor string, err error) {
 	page, err := admin.ListPage[T](ctx, c, bucket, query)
 	if err != nil {
 		return 0, "", err
 	}
+	text, err := format(page.Keys)
+	if err != nil {
+		return 0, "", err
+	}
 	if s.Output == "raw" {
-		err = s.Print(format(page.Keys)) // without layout, which would change tabs and long keys
+		err = s.Print(text) // without layout, which would change tabs and long keys
 	} else {
-		err = s.PrintResult(page, format(page.Keys))
+		err = s.PrintResult(page, text)
 	}
 	return len(page.Keys), page.Cursor, err
 }
 
 // keysText returns one key per line. Unless the output format is raw, unprintable keys are quoted.
-func keysText(keys []api.Key, outputFormat string) string {
+func keysText(keys []api.Key, outputFormat string) (string, error) {
 	var text strings.Builder
 	for _, key := range keys {
 		line := string(key)
 		if outputFormat != "raw" {
 			line = shell.Quote(line)
 		}
+		if strings.Contains(line, "\n") {
+			err := fmt.Errorf("the list is incomplete: the key %s contains a newline, so it would look like several keys", shell.Quote(line))
+			return "", shell.ErrorWithExitCode(shell.ExitFailure, err, "use -o json, or omit -o raw to have such keys quoted")
+		}
 		text.WriteString(line + "\n")
 	}
-	return text.String()
+	return text.String(), nil
 }
 
-// valuesText returns a table with the newest version of each key.
-func valuesText(objects []api.Object) string {
+// valuesText returns a table with a row for each version of each key.
+func valuesText(s *shell.Session, objects []api.Object) string {
 	table := shell.NewTable("KEY", "VERSIONS", "TYPE", "BYTES", "VALUE")
 	for _, object := range objects {
-		if len(object.Values) == 0 {
-			continue // deleted while the page was being read
+		for _, value := range object.Values {
+			table.AddRow(shell.Quote(string(object.Key)), len(object.Values), value.ContentType, len(value.Data), s.FormatValue(value))
 		}
-		newest := object.Values[0]
-		table.AddRow(shell.Quote(string(object.Key)), len(object.Values), newest.ContentType, len(newest.Data), shell.PreviewValue(newest))
 	}
 	return table.String()
 }

@@ -28,7 +28,10 @@ func printWriteResult(s *shell.Session, verb, bucket, key string, written *api.O
 		if len(written.Values) > 0 {
 			value = shell.WithNewline(written.Values[0].Data)
 		}
-		return s.PrintResult(written, value)
+		if !s.JSON {
+			return s.Print(value) // without layout, which would change its white space
+		}
+		return s.PrintResult(written, "")
 	}
 
 	text := fmt.Sprintf("%s/%s %s: %d of %d replicas acknowledged, %d synced to disk", bucket, shell.Quote(key), verb, receipt.Acked, receipt.N, receipt.Durable)

@@ -151,6 +151,9 @@ themselves, given --backup-to and --backup-interval 24h; "rondo job" shows them.
 const rootNotes = `An empty argument or flag value is an error, unless it is data, such as the
 value of a key. An empty environment variable counts as unset.
 
+A terminal shows control characters as escapes, and shortens long lists and
+values. A file or a pipe receives the whole result, or the command fails.
+
 Exit codes of the client commands, unless a command's help says otherwise:
 
     0  success

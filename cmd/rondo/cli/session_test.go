@@ -150,7 +150,8 @@ func fixtures() map[string]string {
 			`"n3","n2"]}]}`,
 		"/v1/cluster/health": `{"status":"degraded","message":"Degraded: n2 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys. Start or reconnect n2; to replace a node that has lost its data, start an empty node with the same name.",
  "warnings":[],"up":2,"members":3,"down":["n2"],"impairments":[],"next_failure_share":1,"next_failure_node":"n1"}`,
-		"/v1/history": `{"step_s":1,"points":[{"at":"2026-11-21T10:00:00Z","nodes":2,"reads":812}],"nodes":[]}`,
+		"/v1/cluster/read-only": `{"reason":""}`,
+		"/v1/history":           `{"step_s":1,"points":[{"at":"2026-11-21T10:00:00Z","nodes":2,"reads":812}],"nodes":[]}`,
 		"/v1/node": `{"name":"n1","id":"a1","ready":true,"reason":"","uptime_s":90,"keys":12,"incarnation":"00000000000000a1",
  "hints":[{"target":"n2","id":"a2","count":1234,"bytes":56789,"oldest_s":191.5,"delivered":7,"rate":0,"error":"it is not alive","divergent_partitions":2}],
  "repair":{"max_sync_age_s":12.4,"never_in_sync":2,"recovering":1,"exchanges":9,"failed":1,"objects_sent":3,"objects_received":4,"bytes":900,"scrubbed_objects":24,"damaged_objects":1,"corrected_leaves":0,"scrub_age_s":null},
@@ -158,7 +159,7 @@ func fixtures() map[string]string {
  "tombstones":{"waiting":3,"oldest_s":86400.5,"blocked_by":"n2 is not alive"},
  "merkle":[{"partition":0,"n":3,"root":"00000000000000ff","sync_age_s":12.4,"peers":[{"node":"n2","sync_age_s":12.4,"error":"it is not alive"},{"node":"n3","sync_age_s":3.25,"error":""}],"synced":true},
   {"partition":3,"n":3,"root":"0000000000000001","sync_age_s":null,"peers":[{"node":"n2","sync_age_s":null,"error":"it is not alive"},{"node":"n3","sync_age_s":0.5,"error":""}],"synced":false}]}`,
-		"/v1/watch/carts": `{"reset":true,"resume_token":"1"}
+		"/v1/watch/carts": `{"reset":true,"reason":"changes_not_kept","resume_token":"1"}
 {"key":"bob","context":"c9","values":[{"value":"tea\nmilk","content_type":"text/plain; charset=utf-8","modified":"2026-11-21T10:00:00Z","version":"v9"}]}
 {"key":"bob","context":"c10","values":[]}
 {"resume_token":"2","more":true}

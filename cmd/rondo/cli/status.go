@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -36,7 +37,7 @@ Exit codes:
 
     0  healthy
     1  degraded: a node is down, catching up or impaired, but every key
-       has its quorums
+       has its quorums; or a part of the status is missing
     2  some keys have no quorum, or no ring has formed
     4  no node responds
 
@@ -78,6 +79,9 @@ func newStatusCommand(s *shell.Session) *cobra.Command {
 		}
 		if err := s.PrintResult(status, status.text()); err != nil {
 			return err
+		}
+		if status.missing != nil && status.Status == health.Healthy {
+			return shell.ErrorWithExitCode(exitDegraded, fmt.Errorf("the status is incomplete: %w", status.missing), "")
 		}
 		return status.exitError()
 	})
@@ -126,10 +130,11 @@ type clusterStatus struct {
 	perPartition   bool         // --partitions: Nodes include their Merkle trees
 	partitionCount int          // number of partitions in the ring
 	history        *api.History // metrics of the last few seconds; never nil
+	missing        error        // why parts are missing; nil if none are
 }
 
 // fetchStatus queries the cluster. Its members, health and ring are required. If another request fails, the
-// status just lacks that part.
+// status lacks that part, and records why.
 func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPartition bool) (*clusterStatus, error) {
 	cluster, err := admin.Cluster(ctx, c)
 	if err != nil {
@@ -146,8 +151,8 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 			return nil, err
 		}
 	}
-	history, err := admin.MetricsHistory(ctx, c, 10*time.Second)
-	if err != nil {
+	history, historyErr := admin.MetricsHistory(ctx, c, 10*time.Second)
+	if historyErr != nil {
 		history = &api.History{}
 	}
 
@@ -161,9 +166,11 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 		partitionCount: len(currentRing.Partitions),
 		history:        history,
 	}
-	if readOnly, err := admin.ReadOnlyStatus(ctx, c); err == nil {
+	readOnly, readOnlyErr := admin.ReadOnlyStatus(ctx, c)
+	if readOnlyErr == nil {
 		status.ReadOnly = readOnly.Reason
 	}
+	status.missing = errors.Join(historyErr, readOnlyErr)
 
 	query := admin.NodeStatus
 	if perPartition {
@@ -174,6 +181,9 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 		nodes = []shell.Node{{Name: cluster.From, Err: err}}
 	}
 	status.Nodes, _ = shell.QueryNodes(ctx, s, nodes, query) // each result carries its own error
+	if text := shell.NodeErrorsText(status.Nodes); text != "" {
+		status.missing = errors.Join(status.missing, errors.New(strings.TrimSpace(text)))
+	}
 	return status, nil
 }
 

@@ -69,7 +69,7 @@ func nodeWarnings(node *api.Node, reportedGroups map[string]bool) []string {
 		warn("is catching up on %s after a restart or loss of contact: reads with r=1 prefer other replicas until then.", shell.Plural(node.Repair.CatchingUp, "partition"))
 	}
 	for _, lossID := range node.Losses {
-		warn("is recovering from loss %[1]s. If this persists, quorum reads fail for data that no other replica has: restore the node's old data, or accept the loss: rondo accept-loss %[1]s --node %[2]s", lossID, node.HTTP)
+		warn("is recovering from loss %[1]s. If this persists, quorum reads fail for data that no other replica has: restore the node's old data, or accept the loss: rondo accept-loss %[1]s --node %[2]s", lossID, shell.QuoteWord(node.HTTP))
 	}
 	if node.Repair.DamagedObjects > 0 {
 		warn("has found %s since it started: check its disk.", shell.Plural(node.Repair.DamagedObjects, "corrupt object"))

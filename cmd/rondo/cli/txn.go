@@ -24,7 +24,7 @@ of a file (@FILE), or standard input. Each has a "bucket", and one of "get",
 bound ("$min", "$max") fails, nothing is written and the exit code is 5.
 
 The command retries with an idempotency key, so the transaction is applied at
-most once. The table shortens long values; -o json prints them in full.
+most once. A terminal shortens long values; -o json prints them in full.
 
 For the operations and their conditions, see docs/api/transactions.md.`
 
@@ -69,7 +69,7 @@ func newTxnCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.PrintResult(result, txnText(operations, result))
+		return s.PrintResult(result, txnText(s, operations, result))
 	})
 	return cmd
 }
@@ -92,12 +92,12 @@ func parseTxnOperations(text []byte) ([]api.TxnOperation, error) {
 }
 
 // txnText says whether anything was written, and lists the state of each key after the transaction.
-func txnText(operations []api.TxnOperation, result *api.TxnResult) string {
+func txnText(s *shell.Session, operations []api.TxnOperation, result *api.TxnResult) string {
 	table := shell.NewTable("OPERATION", "BUCKET", "KEY", "CONTEXT", "VALUE")
 	for i, op := range operations {
 		preview := ""
 		if values := result.Results[i].Values; len(values) > 0 {
-			preview = shell.PreviewValue(values[0])
+			preview = s.FormatValue(values[0])
 		}
 		table.AddRow(string(op.Action), op.Bucket, shell.Quote(string(op.Key)), result.Results[i].Context, preview)
 	}

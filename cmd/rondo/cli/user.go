@@ -230,7 +230,7 @@ func generateAndSavePassword(s *shell.Session, path string, generate func() (*ap
 
 	passwordLost := func(cause error) error {
 		cause = errors.Join(cause, os.Remove(temp.Name()))
-		return fmt.Errorf("the password was generated but could not be saved: run rondo user password %s: %w", user.Name, cause)
+		return fmt.Errorf("the password was generated but could not be saved: run %s: %w", shell.Command("rondo user password", "", user.Name), cause)
 	}
 	_, writeErr := temp.WriteString(user.Password + "\n")
 	if err := errors.Join(writeErr, temp.Sync(), temp.Close()); err != nil {

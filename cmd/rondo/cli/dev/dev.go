@@ -172,7 +172,7 @@ func New(s *shell.Session) *cobra.Command {
 		}
 
 		signal.Ignore(syscall.SIGPIPE) // "rondo dev | head" must keep running until Ctrl-C
-		return runLocalCluster(cmd.Context(), opts, cmd.OutOrStdout())
+		return runLocalCluster(cmd.Context(), opts, s.Stdout)
 	}
 	return cmd
 }

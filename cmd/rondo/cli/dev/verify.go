@@ -137,6 +137,6 @@ func reportVerdict(result *verify.Result, dataDir string, out io.Writer) error {
 	if err := report.SaveHistory(path, result.History); err != nil {
 		return errors.Join(failure, err)
 	}
-	fmt.Fprintf(out, "\nThe history is in %[1]s; check it again with: rondo verify --check %[1]s\n", path)
+	fmt.Fprintf(out, "\nThe history is in %s; check it again with: rondo verify --check %s\n", shell.Quote(path), shell.QuoteWord(path))
 	return failure
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
 
@@ -104,7 +105,7 @@ The cluster is secured: clients must authenticate with the cluster secret or as 
 Paste into another terminal:
 
   echo '# with the secret, you are admin'
-  export RONDO_SECRET_FILE=%[2]q RONDO_NODE=%[1]s
+  export RONDO_SECRET_FILE=%[2]s RONDO_NODE=%[1]s
   rondo put carts alice '{"items":["tea"]}'
   rondo status --all
 
@@ -113,7 +114,7 @@ Paste into another terminal:
   rondo ca > ca.pem
   curl --cacert ca.pem -u "alice:$PASSWORD" %[1]s/v1/kv/carts/alice
 
-`, first.URL(), first.SecretFile)
+`, first.URL(), shell.QuoteWord(first.SecretFile))
 }
 
 // printRegionExamples prints commands that demonstrate the latency between regions, and the effect

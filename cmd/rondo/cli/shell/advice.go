@@ -125,7 +125,7 @@ func specificAdvice(cmd *cobra.Command, problem *client.Error) string {
 			return "use rondo put to write it again"
 		}
 		bucket, _, _ := strings.Cut(cmd.Flags().Arg(0), "/")
-		return "rondo list " + bucket + " shows the keys that exist"
+		return Command("rondo list", "", bucket) + " shows the keys that exist"
 	case "unauthenticated":
 		if strings.HasPrefix(problem.Detail, "incorrect user name or password") {
 			return "check the password or the secret, and that the user exists in this cluster; an admin can reset a password with rondo user password"

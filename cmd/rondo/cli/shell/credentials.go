@@ -179,7 +179,7 @@ func (s *Session) readPasswordFile(path string) (string, error) {
 		return "", fmt.Errorf("read the password: %w", err)
 	}
 	if info, err := os.Stat(path); err == nil && info.Mode()&0o007 != 0 {
-		s.Logf("warning: every user of this machine can read the password: chmod o= %s", path)
+		s.Logf("warning: every user of this machine can read the password: %s", Command("chmod o=", "", path))
 	}
 	password := strings.TrimSpace(string(content))
 	if password == "" {

@@ -5,6 +5,9 @@
 //
 //   - Results go to standard output. Progress, warnings and errors go to standard error.
 //   - With -o json, a response of a node is printed exactly as the node sent it.
+//   - All output goes through Session.Print, Session.Logf or LiveText, which keep control characters
+//     from a terminal. A suggested command is built with Command.
+//   - Only a terminal gets shortened results. A command whose result lacks something fails.
 //   - A command returns its error and does not print it. Session.Run prints it, adds a suggestion
 //     for what to do next, and maps it to an exit code.
 //   - Credentials are sent to an address that the cluster advertises only if the node there proves
@@ -22,6 +25,7 @@
 //	flags.go, duration.go flags that several commands share
 //	exit.go, advice.go    exit codes, and the "next:" line after an error
 //	output.go, table.go   the flag --output, text layout, and tables
+//	escape.go             makes text harmless for a terminal
 //	live_text.go          progress lines that are redrawn in place
 //	watch.go              polling, for --watch and --wait
 //	files.go              atomic file replacement

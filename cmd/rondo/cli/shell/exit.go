@@ -49,6 +49,12 @@ func ErrorWithExitCode(code int, err error, next string) error {
 	return exitError{code: code, err: err, next: next}
 }
 
+// IncompleteError ends a command that has printed a partial result because nodes did not respond. missing
+// says what it lacks.
+func IncompleteError(missing string) error {
+	return ErrorWithExitCode(ExitUnavailable, errors.New("the result is incomplete: "+missing), "rondo status shows which nodes are down or recovering")
+}
+
 // SilentExitError returns an error that ends the command with the given exit code and prints
 // nothing. Use it when the command's output already explains the failure.
 func SilentExitError(code int) error { return exitError{code: code} }

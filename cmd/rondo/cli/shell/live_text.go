@@ -51,6 +51,7 @@ func NewLiveText(w io.Writer, terminal bool, minInterval time.Duration) *LiveTex
 func (l *LiveText) PrintAbove(text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	text = Escape(text)
 	if l.terminal {
 		text = l.redrawSequence(text)
 	}
@@ -63,7 +64,7 @@ func (l *LiveText) PrintAbove(text string) {
 func (l *LiveText) Draw(text, line string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	output := line
+	output := Escape(line)
 	switch {
 	case l.terminal:
 		output = l.redrawSequence(text)

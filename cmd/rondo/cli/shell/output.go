@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"unicode/utf8"
@@ -64,11 +65,11 @@ func (s *Session) PrintResult(document any, text string) error {
 }
 
 // AlignAndWrap aligns tab-separated cells in columns, and wraps all other lines to the given width. A
-// width of 0 disables wrapping.
+// width of 0 disables wrapping. The result is for people, so it has been through Escape.
 func AlignAndWrap(text string, width int) string {
 	var out strings.Builder
 	columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(Escape(text)) {
 		if !strings.Contains(line, "\t") {
 			line = Wrap(line, width)
 		}
@@ -124,20 +125,39 @@ func wrapLine(line string, width int) string {
 
 // Formatting functions of package humanize, re-exported so that commands need only this package.
 var (
-	Quote    = humanize.Quote
-	Bytes    = humanize.Bytes
-	Duration = humanize.Duration
-	Seconds  = humanize.Seconds
-	Ago      = humanize.Ago
-	Percent  = humanize.Percent
-	AndList  = humanize.AndList
+	Quote     = humanize.Quote
+	QuoteWord = humanize.ShellQuote
+	Bytes     = humanize.Bytes
+	Duration  = humanize.Duration
+	Seconds   = humanize.Seconds
+	Ago       = humanize.Ago
+	Percent   = humanize.Percent
+	AndList   = humanize.AndList
 )
+
+// Command returns a command line to suggest, with args quoted for a shell; see humanize.Arguments.
+func Command(name, flags string, args ...string) string {
+	return name + " " + humanize.Arguments(flags, args...)
+}
 
 // FormatCount formats a number with thousands separators.
 func FormatCount[N int | int64 | uint64](n N) string { return humanize.Count(n) }
 
 // Plural returns a number with its noun: "1 node", "2 nodes".
 func Plural[N int | int64 | uint64](n N, noun string) string { return humanize.Plural(n, noun) }
+
+// FormatValue returns a value as one printable line: a preview for a terminal, and otherwise all of it,
+// as a quoted Go string if necessary.
+func (s *Session) FormatValue(value api.Value) string {
+	text := string(value.Data)
+	switch {
+	case s.IsInteractive():
+		return PreviewValue(value)
+	case text != "" && humanize.IsPrintable(text):
+		return text
+	}
+	return strconv.Quote(text)
+}
 
 // PreviewValue returns the beginning of a value as one printable line, or its size if it is binary.
 func PreviewValue(value api.Value) string {

@@ -17,7 +17,8 @@ const maxTypoDistance = 2
 func (s *Session) Run(ctx context.Context, root *cobra.Command, args []string) int {
 	root.SetArgs(append([]string{}, args...)) // with nil, cobra would use os.Args
 	root.SetIn(s.Stdin)
-	root.SetOut(s.Stdout)
+	help := &Printer{Session: s}
+	root.SetOut(help)
 	root.SetErr(s.Stderr)
 
 	actionStarted := false
@@ -29,11 +30,12 @@ func (s *Session) Run(ctx context.Context, root *cobra.Command, args []string) i
 	if err == nil && !actionStarted && helpAmongArguments {
 		err = errors.New("the flag -h prints the help: the command was not run")
 	}
-	if err == nil {
+	switch {
+	case help.err != nil: // cobra ignores it
+		err = help.err
+	case err == nil:
 		return ExitOK
-	}
-
-	if !actionStarted {
+	case !actionStarted:
 		err = commandLineError(cmd, err)
 	}
 	s.PrintError(cmd, err)

@@ -64,8 +64,14 @@ func (s *Session) StdinWithPrompt(what string) io.Reader {
 	return s.Stdin
 }
 
-// Print writes text to standard output unchanged.
+// IsInteractive reports whether standard output is a terminal, as opposed to a script or a file.
+func (s *Session) IsInteractive() bool { return s.isTerminal(s.Stdout) }
+
+// Print writes text to standard output: unchanged for a pipe or a file, and after Escape for a terminal.
 func (s *Session) Print(text string) error {
+	if s.IsInteractive() {
+		text = Escape(text)
+	}
 	if _, err := io.WriteString(s.Stdout, text); err != nil {
 		return fmt.Errorf("write output: %w", err)
 	}
@@ -77,10 +83,10 @@ func (s *Session) PrintText(text string) error {
 	return s.Print(AlignAndWrap(text, TerminalWidth(s.Stdout)))
 }
 
-// Logf writes one line to standard error. It ignores write errors. While progress is shown, it is safe
-// for concurrent use.
+// Logf writes one line to standard error, after Escape. It ignores write errors. While progress is shown,
+// it is safe for concurrent use.
 func (s *Session) Logf(format string, args ...any) {
-	line := fmt.Sprintf(format+"\n", args...)
+	line := Escape(fmt.Sprintf(format+"\n", args...))
 	if s.liveText != nil {
 		s.liveText.printBelow(s.Stderr, line) // otherwise the next redraw would erase this line
 		return
@@ -150,7 +156,7 @@ func (s *Session) Confirm(cmd *cobra.Command, question string) error {
 		return err
 	}
 
-	_, _ = fmt.Fprintf(s.Stderr, "%s [y/N] ", question)
+	_, _ = fmt.Fprintf(s.Stderr, "%s [y/N] ", Escape(question))
 	answer, err := bufio.NewReader(s.Stdin).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read confirmation: %w", err)

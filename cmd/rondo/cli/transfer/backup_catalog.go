@@ -21,7 +21,9 @@ time, duration and contents. STORED is the total size of the files that a backup
 needs; backups share unchanged files. The completion time is the ID of a backup.
 
 Without a URL, a node lists the location in its --backup-to setting, and also
-marks the backups of other clusters. With a URL, no node is contacted.`
+marks the backups of other clusters. With a URL, no node is contacted.
+
+The exit code is 1 if a backup is omitted because its manifest is unusable.`
 
 const backupListExamples = `  rondo backup list s3://my-bucket/rondo`
 
@@ -46,7 +48,7 @@ func newBackupListCommand(s *shell.Session) *cobra.Command {
 		}
 		newEngine(s, nil).WarnSkippedBackups(catalog)
 		if catalog.LastIntact() == nil {
-			return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", url), "rondo backup verify "+url+" shows what to do")
+			return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", url), shell.Command("rondo backup verify", "", url)+" shows what to do")
 		}
 		overview, err := backup.ReadOverview(cmd.Context(), location)
 		if err != nil {
@@ -56,7 +58,7 @@ func newBackupListCommand(s *shell.Session) *cobra.Command {
 		for _, b := range catalog.IntactBackups() {
 			summaries = append(summaries, overview.Describe(b))
 		}
-		return showBackups(s, summaries)
+		return showBackups(s, summaries, len(catalog.ManifestErrors()))
 	}
 	return cmd
 }
@@ -75,10 +77,11 @@ func listClusterBackups(ctx context.Context, s *shell.Session) error {
 	for _, warning := range listing.Warnings {
 		s.Logf("warning: skipping a backup: %s", warning)
 	}
-	return showBackups(s, listing.Backups)
+	return showBackups(s, listing.Backups, len(listing.Unusable))
 }
 
-func showBackups(s *shell.Session, backups []api.Backup) error {
+// showBackups prints backups. It fails if others were skipped.
+func showBackups(s *shell.Session, backups []api.Backup, skipped int) error {
 	yesNo := map[bool]string{true: "yes", false: "no"}
 	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS", "CONSISTENT", "NOTES")
 	for _, b := range backups {
@@ -88,7 +91,13 @@ func showBackups(s *shell.Session, backups []api.Backup) error {
 		duration := b.Ended.Sub(b.Began).Round(time.Second)
 		table.AddRow(b.ID, duration, bucketCountText(b), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(b.StoredBytes), yesNo[b.Users], yesNo[b.Consistent], backupNotes(b))
 	}
-	return s.PrintResult(map[string]any{"backups": backups}, table.String())
+	if err := s.PrintResult(map[string]any{"backups": backups}, table.String()); err != nil {
+		return err
+	}
+	if skipped > 0 {
+		return fmt.Errorf("the list lacks %s whose manifest is damaged or unreadable", shell.Plural(skipped, "backup"))
+	}
+	return nil
 }
 
 // bucketCountText counts the buckets whose keys a backup has, and names the others.
@@ -207,7 +216,7 @@ func openBackups(ctx context.Context, s *shell.Session, url string) (backup.Cata
 		return nil, nil, err
 	}
 	if len(catalog) == 0 {
-		return nil, nil, shell.ErrorWithExitCode(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url), "check the location; rondo backup "+url+" creates the first backup")
+		return nil, nil, shell.ErrorWithExitCode(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url), "check the location; "+shell.Command("rondo backup", "", url)+" creates the first backup")
 	}
 	return catalog, location, nil
 }

@@ -31,7 +31,8 @@ may be missing, and deleted keys may reappear. If partitions have no live and
 intact replica, it saves everything else, names them, and exits with an error.
 
 A FILE that ends in .gz or .zst is compressed. The file is created atomically,
-when the export is complete.
+when the export is complete. On standard output, an export that fails midway
+ends with a line that an import rejects, except with --values-only.
 
 For all fields of a line, see docs/api/export.md.`
 
@@ -108,7 +109,15 @@ func exportFile(ctx context.Context, s *shell.Session, options bulk.ExportOption
 
 	stopProgress := s.StartProgress(func() string { return "export: " + statistics() })
 	if path == "-" {
-		err = write(s.Stdout)
+		out := s.Stdout
+		if s.IsInteractive() {
+			out = &shell.Printer{Session: s}
+		}
+		err = write(out)
+		if err != nil && job.Progress().Keys > 0 && !options.ValuesOnly {
+			// Without this line, an import would take the output for complete.
+			_, _ = out.Write(bulk.ErrorLine(err.Error())) // the exit code reports the failure in any case
+		}
 	} else {
 		err = shell.WriteFileAtomically(path, write)
 	}

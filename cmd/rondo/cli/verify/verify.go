@@ -2,6 +2,7 @@ package verify
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -38,7 +39,8 @@ load ends, because every key is then read from all its replicas.
 
 If you give only one node, the command discovers the others. It writes new keys
 to the bucket "verify" and does not delete them. Ctrl-C ends the load early and
-proceeds to the check; a second Ctrl-C exits immediately.
+proceeds to the check; a second Ctrl-C exits immediately. For a script, an
+interrupted run is inconclusive.
 
 Exit codes:
 
@@ -199,7 +201,12 @@ func runVerification(ctx context.Context, s *shell.Session, f *verifyFlags) (*ve
 	if err := verifier.GenerateLoad(loadCtx); err != nil {
 		return nil, err
 	}
-	return verifier.Finish(ctx)
+	wasInterrupted := errors.Is(loadCtx.Err(), context.Canceled)
+	result, err := verifier.Finish(ctx)
+	if err == nil && wasInterrupted && !s.IsInteractive() {
+		result.Problems = append(result.Problems, "the load was interrupted before the end of --duration")
+	}
+	return result, err
 }
 
 // setUpBuckets prepares the verifier. Its time does not count toward --duration.
