@@ -46,7 +46,7 @@ func TestEncryptedBackupWithUsers(t *testing.T) {
 
 	must(os.WriteFile(filepath.Join(place, "backups", "2020-01-01T00-00-00Z-1.json"), []byte(`{}`), 0o600))
 	run(shell.ExitFailure, "is not a manifest", "backup", "verify", place)
-	run(shell.ExitOK, "warning: skipping a backup", "backup", "list", place)
+	run(shell.ExitFailure, "warning: skipping a backup", "backup", "list", place)
 
 	run(shell.ExitOK, "", "user", "remove", "alice")
 	run(shell.ExitOK, "", "delete", "carts", "a")

@@ -21,7 +21,7 @@ func TestEventsCommand(t *testing.T) {
 	want := at(41) + "  ! n2 is down.\n" + at(49) + "  + n2 is back after 8s.\n" +
 		"Could not get the events of n3: it is down\n"
 	stdout, stderr, code := rondo(t, f, "", "events", "--span", "24h")
-	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Equal(t, want, stdout)
 	f.pages["/v1/events"] = `{"events":[]}`
 	stdout, _, _ = rondo(t, f, "", "events")

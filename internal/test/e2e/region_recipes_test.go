@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -99,13 +100,16 @@ func TestRegionRecipes(t *testing.T) {
 	wantRegions(us[0], "ap primary 3 of 3", "us replica 3 of 3")
 	awaitSettled(t, slices.Concat(ap, us)...)
 	written.check(us[0], "local")
-	eventually(t, 30*time.Second, func(context.Context) error { // nodes look for events once a second
-		if out := ap[0].cli("events"); !strings.Contains(out, "region us was added as a replica") {
-			return fmt.Errorf("the events lack the last change:\n%s", out)
+	eventually(t, 30*time.Second, func(ctx context.Context) error { // nodes look for events once a second
+		// The exit code is 4 until the stopped nodes count as dead.
+		out, err := exec.CommandContext(ctx, binary, "events", "--node", ap[0].url).CombinedOutput()
+		for _, text := range []string{"A forced failover has fenced us1, us2, us3", "region us was removed", "region us was added as a replica"} {
+			if !strings.Contains(string(out), text) {
+				return fmt.Errorf("the events lack %q (%v):\n%s", text, err, out)
+			}
 		}
 		return nil
 	})
-	wantOutput(ap[0], []string{"events"}, "A forced failover has fenced us1, us2, us3", "region us was removed")
 	const audited = "region us is removed, us1, us2 and us3 are dead and leave"
 	if !slices.ContainsFunc(ap, func(p *process) bool { return strings.Contains(p.LogTail(10_000), audited) }) {
 		t.Errorf("no audit log says %q", audited)
