@@ -129,6 +129,7 @@ buckets:
   orders: {consistency: strong}
   pages: {resolve: lww}
 users:
+  shop: {password_file: shop, grants: [write sessions]}
   api: {password_file: shop, grants: [write sessions]}
   guest: {password_file: missing, grants: [read pages]}
   intern: {password_file: intern, grants: [read pages]}

@@ -46,7 +46,7 @@ func (a *apiTest) provision(h *simHost, text string) {
 }
 
 func (s *simulation) writeProvisioning(h *simHost, text string) error {
-	for _, user := range []string{"admin", "shop", "intern"} {
+	for _, user := range []string{"admin", "shop", "intern", "second", "third"} {
 		if err := os.WriteFile(filepath.Join(s.dir, user), []byte(provisionedPassword(user)), 0o600); err != nil {
 			return err
 		}
@@ -84,7 +84,7 @@ func TestProvisioningByAllNodesAtOnce(t *testing.T) {
 
 		n1 := a.s.hosts[0]
 		revision := n1.running().Layout().Revision()
-		a.reprovision(n1, secondProvisioning)
+		a.reprovision(n1, firstProvisioning)
 		assert.Equal(t, revision, n1.running().Layout().Revision(), "a restart must change nothing")
 	})
 }
@@ -151,9 +151,10 @@ func (a *apiTest) wantNoProvisioningWarning() {
 	assert.NotContains(a.t, a.ok("n1", http.MethodGet, "cluster/health", "").Body, `"provisioning"`)
 }
 
-func TestRenamedUserIsAWarning(t *testing.T) {
+func TestSharedPasswordIsAWarning(t *testing.T) {
 	withAPI(t, []string{"secret", "cluster 3"}, func(t *testing.T, a *apiTest) {
-		a.reprovision(a.s.hosts[0], "users: {shop: {password_file: shop, grants: [read a]}}")
+		hash := sha256.Sum256([]byte(provisionedPassword("shop")))
+		a.ok("n1", http.MethodPost, "users/shop", fmt.Sprintf(`{"grants":["read a"],"password_hash":"%x"}`, hash))
 		a.reprovision(a.s.hosts[0], "users: {api: {password_file: shop, grants: [write a]}, intern: {password_file: intern, grants: [read a]}}")
 		a.wantPage("n2", "/v1/cluster/health", "user api would have the same password as user shop")
 		assert.JSONEq(t, `{"name":"shop","grants":["read a"]}`, a.whoAmI("n2", "shop").Body)
