@@ -95,6 +95,10 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
+      annotations:
+        rondo/provision: |-
+          buckets: {}
+          users: {}
     spec:
       # Five minutes for the preStop hook, plus 15 s for a graceful shutdown.
       terminationGracePeriodSeconds: 320
@@ -141,6 +145,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: RONDO_HTTP_NAMES, value: "rondo.$(POD_NAMESPACE),rondo-live.$(POD_NAMESPACE),.rondo-nodes,.rondo-nodes.$(POD_NAMESPACE)"}
             - {name: RONDO_ADMIN_PASSWORD_FILE, value: /admin/password}
+            - {name: RONDO_PROVISION_FILE, value: /provision/provision.yaml}
           ports:
             - {name: http, containerPort: 7070}
             - {name: peer, containerPort: 7071}
@@ -181,11 +186,18 @@ spec:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
             - {name: admin, mountPath: /admin, readOnly: true}
+            - {name: provision, mountPath: /provision, readOnly: true}
       volumes:
         - name: secret
           secret: {secretName: "rondo", defaultMode: 0440}
         - name: admin
           secret: {secretName: "rondo-admin", defaultMode: 0440}
+        - name: provision
+          projected:
+            defaultMode: 0440
+            sources:
+              - downwardAPI:
+                  items: [{path: provision.yaml, fieldRef: {fieldPath: "metadata.annotations['rondo/provision']"}}]
   volumeClaimTemplates:
     - metadata:
         name: data

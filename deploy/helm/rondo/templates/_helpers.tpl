@@ -39,15 +39,13 @@ app.kubernetes.io/name: {{ .Chart.Name }}, app.kubernetes.io/instance: {{ .Relea
 {{ include "rondo.labelMap" (list (include "rondo.selector" .) .Values.commonLabels) }}
 {{- end }}
 
-{{/* The text of the provisioning file, or nothing if there is nothing to create. */}}
+{{/* The text of the provisioning file. Even an empty one is needed, to remove the last user. */}}
 {{- define "rondo.provisionFile" -}}
 {{- $users := dict }}
 {{- range $name, $user := .Values.provision.users }}
   {{- $_ := set $users $name (dict "password_file" (printf "/provision/passwords/%s" $name) "grants" $user.grants) }}
 {{- end }}
-{{- if or $users .Values.provision.buckets }}
-  {{- toYaml (dict "buckets" (.Values.provision.buckets | default dict) "users" $users) }}
-{{- end }}
+{{- toYaml (dict "buckets" (.Values.provision.buckets | default dict) "users" $users) }}
 {{- end }}
 
 {{/* The variables that configure backups. */}}

@@ -3,12 +3,8 @@
 {{- $founders := include "rondo.founders" . | fromJsonArray -}}
 {{- $isSingleNode := eq (len $founders) 1 -}}
 {{- $backup := .Values.backup -}}
-{{- $provisionFile := include "rondo.provisionFile" . -}}
-{{- $annotations := .Values.podAnnotations | default dict -}}
-{{- if $provisionFile -}}
-  {{- /* Unlike a ConfigMap, an annotation changes pod by pod, so a mistake stops only one node. */ -}}
-  {{- $annotations = merge (dict "rondo/provision" $provisionFile) $annotations -}}
-{{- end -}}
+{{- /* Unlike a ConfigMap, an annotation changes pod by pod, so a mistake stops only one node. */ -}}
+{{- $annotations := merge (dict "rondo/provision" (include "rondo.provisionFile" .)) (.Values.podAnnotations | default dict) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -25,9 +21,7 @@ spec:
   template:
     metadata:
       labels: {{ include "rondo.labelMap" (list (include "rondo.selector" .) .Values.podLabels .Values.commonLabels) }}
-      {{- with $annotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      annotations: {{- toYaml $annotations | nindent 8 }}
     spec:
       # Five minutes for the preStop hook, plus 15 s for a graceful shutdown.
       terminationGracePeriodSeconds: 320
@@ -108,9 +102,7 @@ spec:
             {{- if .Values.admin.existingSecret }}
             - {name: RONDO_ADMIN_PASSWORD_FILE, value: /admin/password}
             {{- end }}
-            {{- if $provisionFile }}
             - {name: RONDO_PROVISION_FILE, value: /provision/provision.yaml}
-            {{- end }}
             {{- if $backup.enabled }}
             {{- include "rondo.backupEnv" . | nindent 12 }}
             {{- end }}
@@ -168,9 +160,7 @@ spec:
             {{- if .Values.admin.existingSecret }}
             - {name: admin, mountPath: /admin, readOnly: true}
             {{- end }}
-            {{- if $provisionFile }}
             - {name: provision, mountPath: /provision, readOnly: true}
-            {{- end }}
             {{- if and $backup.enabled $backup.existingClaim }}
             - {name: backup, mountPath: /backup}
             {{- end }}
@@ -191,7 +181,6 @@ spec:
         - name: admin
           secret: {secretName: {{ . | quote }}, defaultMode: 0440}
         {{- end }}
-        {{- if $provisionFile }}
         - name: provision
           projected:
             defaultMode: 0440
@@ -201,7 +190,6 @@ spec:
               {{- range $user, $_ := .Values.provision.users }}
               - secret: {name: {{ .existingSecret | quote }}, items: [{key: password, path: {{ printf "passwords/%s" $user | quote }}}]}
               {{- end }}
-        {{- end }}
         {{- with and $backup.enabled $backup.existingClaim }}
         - name: backup
           persistentVolumeClaim: {claimName: {{ . | quote }}}
