@@ -84,6 +84,9 @@ type Config struct {
 	// be refused. It may be nil.
 	IsProvisioning func(bucket string) bool
 
+	// UsersConfirmed is closed once a majority has confirmed the node's users. nil means that it has.
+	UsersConfirmed <-chan struct{}
+
 	// Names lists the host names of the API. An entry that begins with a dot matches all subdomains.
 	Names []string
 	// CORSOrigins lists the origins of the web pages that may use the API, besides its own. Each must

@@ -164,6 +164,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		TraceReplicas: config.SlowRequestThreshold > 0,
 
 		IsProvisioning: config.IsProvisioning,
+		UsersConfirmed: config.UsersConfirmed,
 	})
 	s.advice = &advice.Service{Node: config.Node, Buckets: config.Buckets, Nodes: config.Nodes, RPC: config.RPC}
 	s.dynamoDB = dynamodb.New(dynamodb.Config{

@@ -51,7 +51,7 @@ type Config struct {
 	Insecure   bool   // accept nodes and clients that do not have the cluster secret
 	Anonymous  string // access of unauthenticated requests: auto, none, read, write or admin
 
-	AdminPasswordFile string // file with the first password of the user admin; "" = none
+	AdminPasswordFile string // file with the password of the user admin; "" = none
 	ProvisionFile     string // file with buckets and users to create; "" = none
 
 	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.

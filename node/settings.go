@@ -128,14 +128,14 @@ func (c *Config) settings() []Setting {
 			Name:        "admin-password-file",
 			Group:       groupSecurity,
 			Placeholder: "FILE",
-			Help:        "file with the first password of the user admin, as from \"openssl rand -hex 32\"; applied once per cluster",
+			Help:        "file with the password of the user admin, as from \"openssl rand -hex 32\"; a new one takes effect when the node starts",
 			value:       stringValue(&c.AdminPasswordFile),
 		},
 		{
 			Name:        "provision-file",
 			Group:       groupSecurity,
 			Placeholder: "FILE",
-			Help:        "YAML file with buckets, users and grants to create before the node is ready; each is applied once per cluster, and nothing is removed",
+			Help:        "YAML file with buckets, users and grants to apply before the node is ready; users and grants that you delete from it are removed",
 			value:       stringValue(&c.ProvisionFile),
 		},
 		{
@@ -150,7 +150,7 @@ func (c *Config) settings() []Setting {
 			Name:    "insecure",
 			Group:   groupSecurity,
 			Default: "false",
-			Help:    "accept nodes and clients that do not have the cluster secret; required to listen on a non-loopback address without a secret",
+			Help:    "accept nodes and clients that do not have the cluster secret; required to run without a secret on a non-loopback address, or after a start with one",
 			value:   boolValue(&c.Insecure),
 		},
 		{

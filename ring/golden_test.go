@@ -57,6 +57,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("part provisioned", Provisioned),
 		golden.Constant("part backup secret", BackupSecret),
 		golden.Constant("part lineage", Lineage),
+		golden.Constant("part file edits", FileEdits),
 		golden.Constant("token", NewKey("bücket", "name").Token),
 		golden.Constant("digest", Digest([]byte("object"))),
 		golden.Constant("leaves", Leaves),

@@ -32,6 +32,7 @@ const (
 	Provisioned  Part = 8  // the buckets, users and grants that provisioning files have applied
 	BackupSecret Part = 9  // random bytes that protect the metadata of encrypted backups
 	Lineage      Part = 10 // the marks that distinguish the cluster from its clones
+	FileEdits    Part = 11 // the versions of the provisioning files, and what their edits have changed
 )
 
 // ChangeLog describes the log of changed keys that each store keeps for a bucket with keep_changes.

@@ -97,6 +97,17 @@ func (s *Store) Starts() []uint64 { return s.dir.Identity().Starts }
 // rollback. Block-level snapshots look like the original.
 func (s *Store) CopyID() uint64 { return s.dir.Identity().CopyID }
 
+// Safeguards returns what RecordSafeguards has last recorded, or nil. It outlives a loss of the database.
+func (s *Store) Safeguards() *directory.Safeguards { return s.dir.Identity().Safeguards }
+
+// RecordSafeguards stores the safeguards with which the node runs. They are on disk when it returns.
+func (s *Store) RecordSafeguards(safeguards directory.Safeguards) error {
+	if recorded := s.Safeguards(); recorded != nil && *recorded == safeguards {
+		return nil
+	}
+	return s.dir.UpdateIdentity(func(identity *directory.Identity) { identity.Safeguards = &safeguards })
+}
+
 // startTime returns the Unix time in a start number.
 func startTime(start uint64) uint64 { return start >> 32 }
 

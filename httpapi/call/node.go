@@ -59,16 +59,16 @@ func NotReadyError(node Node) error {
 // just started, it waits briefly, so that early requests are served rather than rejected. It leaves the
 // request at least half of its remaining time.
 func (c *Call) AwaitLayout() *ring.Layout {
-	if !c.awaitFormed() || c.env.Node.NeedsUpgrade() {
+	if !c.AwaitBriefly(c.env.Node.Formed()) || c.env.Node.NeedsUpgrade() {
 		return nil
 	}
 	return c.env.Node.Layout()
 }
 
-func (c *Call) awaitFormed() bool {
-	node := c.env.Node
+// AwaitBriefly reports whether a step of the node's start is done. It waits as long as AwaitLayout.
+func (c *Call) AwaitBriefly(done <-chan struct{}) bool {
 	select {
-	case <-node.Formed():
+	case <-done:
 		return true
 	default:
 	}
@@ -78,7 +78,7 @@ func (c *Call) awaitFormed() bool {
 	timer := time.NewTimer(min(remaining/2, maxRingWait))
 	defer timer.Stop()
 	select {
-	case <-node.Formed():
+	case <-done:
 		return true
 	case <-timer.C:
 	case <-c.env.Stopping.Done():

@@ -28,7 +28,6 @@ const (
 // BatchQuery holds the parameters of a batch, which apply to all of its operations.
 type BatchQuery struct {
 	levels      consistencyLevels
-	sloppy      quorum.BoolOverride
 	fullReceipt bool // list each replica in the receipts
 	large       bool // the batch is a single restore, which may exceed the usual size limit
 }
@@ -37,7 +36,6 @@ type BatchQuery struct {
 func ParseBatchQuery(c *call.Call) BatchQuery {
 	var query BatchQuery
 	query.levels = parseLevels(&c.Query)
-	query.sloppy = parseSloppy(&c.Query)
 	c.ParseTimeout()
 	query.fullReceipt = c.Query.OneOf("receipt", "full") != ""
 	query.large = c.Query.Bool("large")
@@ -64,7 +62,7 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	if err := rejectKeyHeaders(c.Request.Header, `in a batch, each operation has its own condition: send it as "context"`); err != nil {
 		return err
 	}
-	if err := h.openBucket(c, query.levels); err != nil {
+	if err := h.openBucketAtAnyLevel(c, query.levels); err != nil {
 		return err
 	}
 
@@ -92,6 +90,16 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	}
 	if query.large && !operations.isSingleRestore() {
 		return problem.Invalid(`large=true is only for a batch with one "restore": omit it`)
+	}
+
+	used := query.levels
+	if len(operations.writes) == 0 {
+		used = used.forReads()
+	} else if len(operations.reads) == 0 {
+		used = used.forWrites()
+	}
+	if err := h.checkUserMayLower(c, used); err != nil {
+		return err
 	}
 
 	if err := h.config.Coordinator.Batch(ctx, operations.reads, operations.writes, &c.Memory); err != nil {
@@ -181,7 +189,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 			Err: err,
 			Options: quorum.ReadOptions{
 				R:           query.levels.r,
-				Sloppy:      query.sloppy,
+				Sloppy:      query.levels.sloppy,
 				FullReceipt: query.fullReceipt,
 			},
 		}
@@ -198,7 +206,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 		Options: quorum.WriteOptions{
 			W:             query.levels.w,
 			DW:            query.levels.dw,
-			Sloppy:        query.sloppy,
+			Sloppy:        query.levels.sloppy,
 			StartBy:       c.Deadline,
 			FullReceipt:   query.fullReceipt,
 			ReservedBytes: c.Memory.Taken * int64(len(element)) / int64(len(c.Body)), // its share of the body

@@ -31,7 +31,8 @@ func ParseExplainQuery(c *call.Call) ExplainQuery {
 // The route requires permission to read the key. Omitting the values would not be enough, because a
 // digest lets anybody test guesses of a value.
 func (h *Handlers) Explain(c *call.Call, query ExplainQuery) error {
-	if err := h.parseKeyAndOpenBucket(c, call.ExplainPrefix, consistencyLevels{}); err != nil {
+	// It shows whatever any replica has, like a read with r=1.
+	if err := h.parseKeyAndOpenBucket(c, call.ExplainPrefix, consistencyLevels{r: 1}); err != nil {
 		return err
 	}
 	ctx, cancel := c.Context()

@@ -62,7 +62,7 @@ func (h *Handlers) Get(c *call.Call, query KeyQuery) error {
 func (h *Handlers) readOptions(c *call.Call, query *KeyQuery) (quorum.ReadOptions, error) {
 	options := quorum.ReadOptions{
 		R:           query.levels.r,
-		Sloppy:      query.sloppy,
+		Sloppy:      query.levels.sloppy,
 		FullReceipt: query.fullReceipt || h.config.TraceReplicas,
 		Memory:      &c.Memory,
 	}

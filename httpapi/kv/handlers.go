@@ -67,7 +67,7 @@ type Node interface {
 	BucketSizes(ctx context.Context) map[string]api.BucketSize
 }
 
-// Config holds the dependencies and limits of Handlers. Only IsProvisioning is optional.
+// Config holds the dependencies and limits of Handlers. Only IsProvisioning and UsersConfirmed are optional.
 type Config struct {
 	Coordinator  Coordinator
 	Transactions Transactions
@@ -82,6 +82,9 @@ type Config struct {
 	// IsProvisioning reports whether a bucket is about to be created. Every request calls it. It may
 	// be nil.
 	IsProvisioning func(bucket string) bool
+
+	// UsersConfirmed is closed once a majority has confirmed the node's users. nil means that it has.
+	UsersConfirmed <-chan struct{}
 
 	// MaxValue is the size limit of one value in bytes.
 	MaxValue int64

@@ -39,6 +39,7 @@ func ParseImportQuery(c *call.Call) ImportQuery {
 	query.levels.dw = levelParam(params, "dw")
 	if sloppy, present := params.LookupBool("sloppy"); present {
 		query.sloppy = &sloppy
+		query.levels.sloppy = parseSloppy(params)
 	}
 	return query
 }

@@ -45,16 +45,37 @@ func validateKey(key string) error {
 
 // openBucket sets c.BucketID, c.Tokens and c.Linearizable for c.Bucket. It fails if the node has no
 // ring or is out of service, or if the bucket has too few replicas for the requested consistency
-// levels.
+// levels, or if the user may not choose them.
 func (h *Handlers) openBucket(c *call.Call, requested consistencyLevels) error {
+	if err := h.openBucketAtAnyLevel(c, requested); err != nil {
+		return err
+	}
+	if c.IsWrite() {
+		return h.checkUserMayLower(c, requested.forWrites())
+	}
+	return h.checkUserMayLower(c, requested.forReads())
+}
+
+// openBucketAtAnyLevel is openBucket for a caller that calls checkUserMayLower itself.
+func (h *Handlers) openBucketAtAnyLevel(c *call.Call, requested consistencyLevels) error {
 	if h.config.Node.OutOfService() {
 		return call.NotReadyError(h.config.Node)
 	}
-	return h.openBucketToSalvage(c, requested)
+	return h.resolveBucket(c, requested)
 }
 
 // openBucketToSalvage is openBucket for a salvage listing, which a node serves even when it is out of service.
 func (h *Handlers) openBucketToSalvage(c *call.Call, requested consistencyLevels) error {
+	if err := h.resolveBucket(c, requested); err != nil {
+		return err
+	}
+	if h.config.Node.OutOfService() && isRevocable(c) {
+		return c.ForbiddenError("salvage the keys of a node that is out of service, and so misses revocations: log in as the user admin, or give rondo --secret-file")
+	}
+	return h.checkUserMayLower(c, consistencyLevels{r: 1})
+}
+
+func (h *Handlers) resolveBucket(c *call.Call, requested consistencyLevels) error {
 	layout := c.AwaitLayout()
 	if layout == nil {
 		return call.NotReadyError(h.config.Node)

@@ -98,7 +98,7 @@ func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery) (quorum.WriteOpti
 	options := quorum.WriteOptions{
 		W:           query.levels.w,
 		DW:          query.levels.dw,
-		Sloppy:      query.sloppy,
+		Sloppy:      query.levels.sloppy,
 		StartBy:     c.Deadline,
 		FullReceipt: query.fullReceipt || h.config.TraceReplicas,
 		ReturnValue: query.returnValue,

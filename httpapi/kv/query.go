@@ -20,7 +20,6 @@ const neverExpires time.Duration = -1
 // except for "wait", "preview" and "expires", and ignore those that do not apply to them.
 type KeyQuery struct {
 	levels      consistencyLevels
-	sloppy      quorum.BoolOverride
 	context     string        // token from the "context" parameter
 	raw         bool          // respond with the bare value instead of JSON
 	fullReceipt bool          // list each replica in the receipt
@@ -66,7 +65,6 @@ func ParseWriteQuery(c *call.Call) KeyQuery {
 	params := &c.Query
 	var query KeyQuery
 	query.levels = parseLevels(params)
-	query.sloppy = parseSloppy(params)
 	c.ParseTimeout()
 	query.context = params.String("context")
 	query.raw = params.Bool("raw")
@@ -86,9 +84,11 @@ type consistencyLevels struct {
 	r  request.Level // replicas that must respond to a read
 	w  request.Level // replicas that must acknowledge a write
 	dw request.Level // replicas that must have fsynced a write
+
+	sloppy quorum.BoolOverride
 }
 
-// parseLevels parses "r", "w" and "dw", and "consistency", which is the default for r and w.
+// parseLevels parses "r", "w", "dw" and "sloppy", and "consistency", which is the default for r and w.
 func parseLevels(params *call.Query) consistencyLevels {
 	l := consistencyLevels{
 		r:  levelParam(params, "r"),
@@ -98,6 +98,7 @@ func parseLevels(params *call.Query) consistencyLevels {
 	consistency := parseConsistency(params)
 	l.r = cmp.Or(l.r, consistency)
 	l.w = cmp.Or(l.w, consistency)
+	l.sloppy = parseSloppy(params)
 	return l
 }
 

@@ -26,6 +26,10 @@ type Spec struct {
 	buckets map[string]*request.Bucket // nil for a bucket whose entry is invalid
 	users   auth.List
 	invalid []error // one for each entry that is skipped
+
+	hasFile      bool            // there is a provisioning file, which may be empty
+	hasAdminFile bool            // --admin-password-file declares the user admin
+	mentioned    map[string]bool // the names in and of skipped entries, each of which may be a user
 }
 
 // Check returns the errors of the entries that are invalid, or nil if there are none.
@@ -40,7 +44,7 @@ func (s *Spec) HasUsers() bool { return len(s.users.Users()) > 0 }
 // An invalid bucket or user is skipped; see Check. But Load fails for a file that cannot be split into
 // entries, because it is then unknown which buckets must not get the default settings.
 func Load(file, adminPasswordFile string) (Spec, error) {
-	var spec Spec
+	spec := Spec{hasFile: file != "", hasAdminFile: adminPasswordFile != "", mentioned: map[string]bool{}}
 	if adminPasswordFile != "" {
 		if err := spec.addUser(auth.AdminName, []auth.Grant{{Action: auth.Admin}}, adminPasswordFile); err != nil {
 			return Spec{}, fmt.Errorf("--admin-password-file (RONDO_ADMIN_PASSWORD_FILE): %w", err)
@@ -137,9 +141,19 @@ func (p *parser) forEachEntry(section *yaml.Node, parse func(name, definition *y
 		if err := parse(name, definition); err != nil {
 			p.spec.invalid = append(p.spec.invalid, err)
 			p.misplacedBuckets = append(p.misplacedBuckets, findBuckets(name, definition)...)
+			p.mention(name)
+			p.mention(definition)
 		}
 		return nil
 	})
+}
+
+// mention records all text in a node, so that a user who is indented wrongly does not count as deleted.
+func (p *parser) mention(node *yaml.Node) {
+	p.spec.mentioned[node.Value] = true
+	for _, child := range node.Content {
+		p.mention(child)
+	}
 }
 
 // findBuckets names whatever looks like a bucket in an invalid entry, because it has only bucket settings.

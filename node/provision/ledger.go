@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"slices"
+	"maps"
 
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/ring"
@@ -15,6 +15,17 @@ import (
 type ledger struct {
 	Buckets map[string]bucketRecord `json:"buckets"` // by name
 	Users   map[string][]string     `json:"users"`   // by name: the grants that were applied
+
+	layout *ring.Layout // from which it was read
+	edits  editRecord
+}
+
+// editRecord is the part ring.FileEdits. It is separate because earlier releases rewrite ring.Provisioned without
+// the fields that they do not know.
+type editRecord struct {
+	versions
+	Users   map[string]userRecord `json:"users,omitempty"`   // by name
+	Buckets map[string][]byte     `json:"buckets,omitempty"` // by name: the settings of the entry that was applied last
 }
 
 // bucketRecord is the state of one bucket. Creating a bucket takes several agreements, so it cannot be
@@ -27,53 +38,40 @@ type bucketRecord struct {
 }
 
 func readLedger(layout *ring.Layout) (*ledger, error) {
-	l := &ledger{Buckets: map[string]bucketRecord{}, Users: map[string][]string{}}
-	encoded := layout.Part(ring.Provisioned)
-	if len(encoded) == 0 {
-		return l, nil
-	}
-	if err := json.Unmarshal(encoded, l); err != nil {
-		return nil, fmt.Errorf("decode the record of provisioned buckets and users: %w", err)
+	l := &ledger{Buckets: map[string]bucketRecord{}, Users: map[string][]string{}, layout: layout}
+	l.edits = editRecord{Users: map[string]userRecord{}, Buckets: map[string][]byte{}}
+	l.edits.ByDigest = map[string]version{}
+	for part, record := range l.records() {
+		if encoded := layout.Part(part); len(encoded) > 0 {
+			if err := json.Unmarshal(encoded, record); err != nil {
+				return nil, fmt.Errorf("decode the record of provisioned buckets and users: %w", err)
+			}
+		}
 	}
 	return l, nil
 }
 
-// newGrants returns the grants of a declared user that have never been applied.
-func (l *ledger) newGrants(declared auth.User) []auth.Grant {
-	return slices.DeleteFunc(slices.Clone(declared.Grants), func(grant auth.Grant) bool {
-		return slices.Contains(l.Users[declared.Name], grant.String())
-	})
+// records returns what each part of the layout stores.
+func (l *ledger) records() map[ring.Part]any {
+	return map[ring.Part]any{ring.Provisioned: l, ring.FileEdits: &l.edits}
 }
 
-// applyUser records a declared user, and returns the list with whatever is new about that user. If it
-// fails, it records nothing.
-func (l *ledger) applyUser(users *auth.List, declared auth.User) (*auth.List, error) {
-	_, wasApplied := l.Users[declared.Name]
-	grants := l.newGrants(declared)
-	current, exists := users.User(declared.Name)
-	var err error
-	switch {
-	case exists:
-		users, err = users.With(current.WithGrants(slices.Concat(current.Grants, grants), current.Expires))
-	case !wasApplied: // otherwise it was removed since
-		users, err = users.With(declared)
+// encode returns the parts of the layout that store the ledger and the users.
+func (l *ledger) encode(users *auth.List) (parts map[ring.Part][]byte, err error) {
+	parts = map[ring.Part][]byte{ring.Users: users.Encode()}
+	for part, record := range l.records() {
+		if parts[part], err = json.Marshal(record); err != nil {
+			return nil, err
+		}
 	}
-	if err != nil {
-		return nil, err
-	}
-
-	for _, grant := range grants {
-		l.Users[declared.Name] = append(l.Users[declared.Name], grant.String())
-	}
-	return users, nil
+	return parts, nil
 }
 
 // ledgerUpdate modifies a ledger, and returns the users that go with it.
-type ledgerUpdate func(*ledger, *auth.List) *auth.List
+type ledgerUpdate func(*ledger, *auth.List) (*auth.List, error)
 
-// changedParts returns the parts of a layout after the update, or errNothingToDo if the ledger stays
-// the same.
-func (update ledgerUpdate) changedParts(layout *ring.Layout) (map[ring.Part][]byte, error) {
+// parts returns the parts of a layout that the update changes.
+func (update ledgerUpdate) parts(layout *ring.Layout) (map[ring.Part][]byte, error) {
 	applied, err := readLedger(layout)
 	if err != nil {
 		return nil, err
@@ -82,14 +80,24 @@ func (update ledgerUpdate) changedParts(layout *ring.Layout) (map[ring.Part][]by
 	if err != nil {
 		return nil, err
 	}
-	users = update(applied, users)
-
-	encoded, err := json.Marshal(applied)
+	before, err := applied.encode(users)
 	if err != nil {
 		return nil, err
 	}
-	if bytes.Equal(encoded, layout.Part(ring.Provisioned)) {
+	users, err = update(applied, users)
+	if err != nil {
+		return nil, err
+	}
+	after, err := applied.encode(users)
+	maps.DeleteFunc(after, func(part ring.Part, encoded []byte) bool { return bytes.Equal(encoded, before[part]) })
+	return after, err
+}
+
+// changedParts is like parts, but returns errNothingToDo if there are none.
+func (update ledgerUpdate) changedParts(layout *ring.Layout) (map[ring.Part][]byte, error) {
+	parts, err := update.parts(layout)
+	if err == nil && len(parts) == 0 {
 		return nil, errNothingToDo
 	}
-	return map[ring.Part][]byte{ring.Provisioned: encoded, ring.Users: users.Encode()}, nil
+	return parts, err
 }

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -48,6 +47,7 @@ type Agreement interface {
 // Config configures a Provisioner. All fields are required.
 type Config struct {
 	Spec       *Spec
+	Self       ring.NodeID
 	Membership Membership
 	Agreement  Agreement
 	Buckets    *bucket.Registry
@@ -58,7 +58,7 @@ type Config struct {
 type Provisioner struct {
 	config   Config
 	ready    atomic.Bool              // the node no longer waits for provisioning
-	done     atomic.Bool              // nothing is left to apply
+	done     atomic.Bool              // every entry has been applied
 	failures atomic.Pointer[[]string] // of the last attempt
 
 	loggedDifferences bool // used only by Run
@@ -67,7 +67,7 @@ type Provisioner struct {
 // New returns a provisioner. It starts nothing.
 func New(config Config) *Provisioner {
 	p := &Provisioner{config: config}
-	isEmpty := len(config.Spec.buckets) == 0 && !config.Spec.HasUsers()
+	isEmpty := !config.Spec.hasFile && !config.Spec.hasAdminFile
 	p.ready.Store(isEmpty)
 	p.done.Store(isEmpty)
 	p.failures.Store(new([]string))
@@ -107,16 +107,25 @@ func (p *Provisioner) IsPending(name string) bool {
 	return !errors.Is(p.checkUncreated(name), errNothingToDo)
 }
 
-// Run applies the Spec, and returns when nothing is left to apply or ctx ends. It keeps trying the
-// entries that it has skipped, because an operator may remove the obstacle with the API.
+// Run applies the Spec until ctx ends. It keeps trying the entries that it has skipped, because an operator
+// may remove the obstacle with the API. It also follows the layout, because some edits wait for other members.
 func (p *Provisioner) Run(ctx context.Context) {
+	if p.done.Load() {
+		return // the node has no files
+	}
 	for _, err := range p.config.Spec.invalid {
 		p.config.Logger.Warn("skipping an invalid entry of the provisioning file", "error", err)
 	}
 	backoff := pacing.Backoff{Initial: pollInterval, Max: maxBackoff}
 	inClusterSince := time.Now()
-	for !p.done.Load() {
-		failures, err := p.apply(ctx)
+	var settled *ring.Layout // under this one, nothing was left to apply
+	for {
+		layout := p.config.Membership.Layout()
+		var failures []string
+		var err error
+		if layout == nil || layout != settled {
+			failures, err = p.apply(ctx)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -124,6 +133,9 @@ func (p *Provisioner) Run(ctx context.Context) {
 		switch {
 		case errors.Is(err, errNotInCluster):
 			inClusterSince = time.Now()
+			if p.ready.Load() {
+				pause = maxBackoff
+			}
 		case err != nil:
 			p.recordFailures([]string{fmt.Sprintf("cannot provision buckets and users: %v", err)})
 			p.ready.CompareAndSwap(false, time.Since(inClusterSince) >= readyAfter)
@@ -131,7 +143,10 @@ func (p *Provisioner) Run(ctx context.Context) {
 		default:
 			p.recordFailures(failures)
 			p.ready.Store(true)
-			p.done.Store(len(failures) == 0)
+			if len(failures) == 0 {
+				p.done.Store(true)
+				settled = layout
+			}
 			pause = maxBackoff
 		}
 		if pacing.Sleep(ctx, pause) != nil {
@@ -153,11 +168,10 @@ func (p *Provisioner) recordFailures(failures []string) {
 // apply makes one attempt, and describes the entries that it has skipped. It continues where any
 // earlier attempt has stopped, on whichever node.
 func (p *Provisioner) apply(ctx context.Context) (failures []string, err error) {
-	before, err := p.currentLedger()
-	if err != nil {
-		return nil, err
+	if p.config.Membership.Layout() == nil {
+		return nil, errNotInCluster
 	}
-	if err := p.updateLedger(ctx, p.recordBuckets); err != nil {
+	if _, err := p.updateLedger(ctx, p.recordBuckets); err != nil {
 		return nil, err
 	}
 
@@ -174,18 +188,71 @@ func (p *Provisioner) apply(ctx context.Context) (failures []string, err error) 
 		}
 	}
 
-	var refusedUsers []string
-	err = p.updateLedger(ctx, func(applied *ledger, users *auth.List) *auth.List {
-		for _, name := range existing {
-			applied.Buckets[name] = bucketRecord{Done: true}
+	outcomes := map[string]error{} // of editBucket
+	for _, name := range existing {
+		err := p.editBucket(ctx, name)
+		if errors.Is(err, errNotInCluster) {
+			return nil, err
 		}
-		users, refusedUsers = p.addUsers(applied, users)
-		return users
+		if err != nil && !errors.Is(err, errNothingToDo) {
+			failures = append(failures, fmt.Sprintf("bucket %s does not have the settings of its entry: %v; if that is permanent, undo the edit and restart the node", name, err))
+		}
+		outcomes[name] = err
+	}
+
+	var before, after *auth.List
+	var refusedUsers []string
+	unreachable, err := p.updateLedger(ctx, func(applied *ledger, users *auth.List) (_ *auth.List, err error) {
+		before = users
+		e := p.newEdit(applied)
+		after, refusedUsers, err = p.applyUsers(applied, users, e)
+		p.recordBucketEdits(applied, e, outcomes)
+		applied.edits.record(applied.layout, p.config.Self, e)
+		return after, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return append(failures, refusedUsers...), p.logOutcome(before)
+	p.logChangedUsers(before, after, unreachable)
+	return append(failures, refusedUsers...), p.logDifferences()
+}
+
+// newEdit compares the Spec with the files that the ledger knows. An entry that is skipped stays as it was.
+func (p *Provisioner) newEdit(applied *ledger) *edit {
+	e := applied.edits.newEdit(applied.layout, p.config.Self)
+	for _, user := range p.config.Spec.users.Users() {
+		e.current.Passwords[user.Name] = applied.passwordDigest(user)
+		for _, grant := range user.Grants {
+			e.current.Grants[user.Name] = append(e.current.Grants[user.Name], grant.String())
+		}
+	}
+	for name := range e.previous.Passwords {
+		if applied.isSilentAbout(p.config.Spec, name) {
+			e.keepUser(name)
+		}
+	}
+	for name, settings := range p.config.Spec.buckets {
+		keepEntry(e.current.Buckets, e.previous.Buckets, name)
+		if settings != nil {
+			e.current.Buckets[name] = digest(encodeSettings(*settings))
+		}
+	}
+	return e
+}
+
+// recordBucketEdits records the buckets that exist, given what editBucket has returned for each.
+func (p *Provisioner) recordBucketEdits(applied *ledger, e *edit, outcomes map[string]error) {
+	for name, err := range outcomes {
+		applied.Buckets[name] = bucketRecord{Done: true}
+		declared := p.config.Spec.buckets[name]
+		_, recorded := applied.edits.Buckets[name]
+		switch {
+		case declared != nil && (err == nil || !recorded):
+			applied.edits.Buckets[name] = encodeSettings(*declared)
+		case !errors.Is(err, errNothingToDo):
+			keepEntry(e.current.Buckets, e.previous.Buckets, name) // so that the next attempt finds the edit again
+		}
+	}
 }
 
 func (p *Provisioner) currentLedger() (*ledger, error) {
@@ -196,47 +263,61 @@ func (p *Provisioner) currentLedger() (*ledger, error) {
 	return readLedger(layout)
 }
 
-// updateLedger changes the ledger and the users in one agreement. update may be called several times.
-// If it does not change this node's copy of the ledger, no other node is contacted.
-func (p *Provisioner) updateLedger(ctx context.Context, update ledgerUpdate) error {
+// updateLedger changes the ledger and the users in one agreement, and names the members that do not have it yet.
+// update may be called several times. If it does not change this node's copy, no other node is contacted.
+func (p *Provisioner) updateLedger(ctx context.Context, update ledgerUpdate) (unreachable []string, _ error) {
 	if _, err := update.changedParts(p.config.Membership.Layout()); errors.Is(err, errNothingToDo) {
-		return nil
+		return nil, nil
 	}
 	if ready, _ := p.config.Membership.Ready(); !ready {
-		return errNotInCluster
+		return nil, errNotInCluster
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	err := p.config.Agreement.ChangeParts(ctx, update.changedParts)
 	if err != nil && !errors.Is(err, errNothingToDo) {
-		return err
+		return nil, err
 	}
-	p.config.Agreement.AwaitLayoutPropagation(ctx)
-	return nil
+	return p.config.Agreement.AwaitLayoutPropagation(ctx), nil
 }
 
 // recordBuckets gives each declared bucket a record.
-func (p *Provisioner) recordBuckets(applied *ledger, users *auth.List) *auth.List {
+func (p *Provisioner) recordBuckets(applied *ledger, users *auth.List) (*auth.List, error) {
 	for name := range p.config.Spec.buckets {
 		if _, recorded := applied.Buckets[name]; !recorded {
 			applied.Buckets[name] = bucketRecord{Generation: p.config.Buckets.Entry(name).Generations.Current}
 		}
 	}
-	return users
+	return users, nil
 }
 
-// addUsers applies the declared users, and describes those that conflict with the existing ones.
-func (p *Provisioner) addUsers(applied *ledger, users *auth.List) (_ *auth.List, failures []string) {
-	for _, declared := range p.config.Spec.users.Users() {
-		next, err := applied.applyUser(users, declared)
+// applyUsers applies the declared users, and describes those that conflict with the existing ones.
+func (p *Provisioner) applyUsers(applied *ledger, users *auth.List, e *edit) (_ *auth.List, failures []string, err error) {
+	spec := p.config.Spec
+	isRollback := applied.edits.isRollback(e)
+	users, err = applied.removeUnlisted(users, spec, e) // first, so that a renamed user can keep its password
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, declared := range spec.users.Users() {
+		next, err := applied.applyUser(users, declared, e, isRollback)
 		if err != nil {
+			e.keepUser(declared.Name) // so that the next attempt finds the edit again
 			failures = append(failures, fmt.Sprintf("user %s is not provisioned: %v; correct its entry and restart the node, or if another user is in the way, remove that one with DELETE /v1/users/NAME", declared.Name, err))
 			continue
 		}
 		users = next
+		if err := applied.checkPassword(users, declared); err != nil {
+			failures = append(failures, fmt.Sprintf("the password file of user %s is not in effect: %v; restart this node with the current files, or all nodes with a new password in that file", declared.Name, err))
+		}
 	}
-	return users, failures
+	if admin, recorded := applied.edits.Users[auth.AdminName]; recorded && !spec.hasAdminFile {
+		_, isListed := spec.users.User(auth.AdminName)
+		admin.Listed = admin.Listed || isListed
+		applied.edits.Users[auth.AdminName] = admin
+	}
+	return users, failures, nil
 }
 
 // createBucket gives a bucket its declared settings, or returns errNothingToDo.
@@ -289,34 +370,34 @@ func (p *Provisioner) checkUncreated(name string) error {
 	return nil
 }
 
-// logOutcome logs the grants that are new in the ledger, and after the first complete attempt also the
-// differences.
-func (p *Provisioner) logOutcome(before *ledger) error {
-	applied, err := p.currentLedger()
-	if err != nil {
-		return err
-	}
-	for _, user := range p.config.Spec.users.Users() {
-		if grants := before.newGrants(user); len(grants) > len(applied.newGrants(user)) {
-			p.config.Logger.Info("recorded the grants of a user as provisioned", "user", user.Name, "grants", fmt.Sprint(grants))
+// logChangedUsers logs what an agreement has changed. The unreachable members still accept what it has revoked.
+func (p *Provisioner) logChangedUsers(before, after *auth.List, unreachable []string) {
+	log := p.config.Logger.With("unreachable", unreachable)
+	for _, user := range before.Users() {
+		if _, exists := after.User(user.Name); !exists {
+			log.Info("removed a user that the provisioning file no longer lists", "user", user.Name)
 		}
 	}
+	for _, user := range after.Users() {
+		old, _ := before.User(user.Name)
+		hasNewPassword := old.PasswordHash() != user.PasswordHash()
+		if hasNewPassword || !slices.Equal(old.Grants, user.Grants) {
+			log.Info("provisioned a user", "user", user.Name, "grants", fmt.Sprint(user.Grants), "new_password", hasNewPassword)
+		}
+	}
+}
+
+// logDifferences warns once of each declaration that is in the ledger but not in effect, so that none is
+// ignored silently.
+func (p *Provisioner) logDifferences() error {
 	if p.loggedDifferences {
 		return nil
 	}
 	p.loggedDifferences = true
-	return p.logDifferences(applied)
-}
-
-// withSortedIndexes makes settings comparable. The order of indexes has no effect, and a PATCH cannot change it.
-func withSortedIndexes(settings request.Bucket) request.Bucket {
-	settings.Index = strings.Join(slices.Sorted(strings.SplitSeq(settings.Index, "\n")), "\n")
-	return settings
-}
-
-// logDifferences warns of each declaration that is in the ledger but not in effect, so that none is
-// ignored silently.
-func (p *Provisioner) logDifferences(applied *ledger) error {
+	applied, err := p.currentLedger()
+	if err != nil {
+		return err
+	}
 	log := p.config.Logger
 	for name, declared := range p.config.Spec.buckets {
 		if declared != nil && applied.Buckets[name].Done && withSortedIndexes(p.config.Buckets.Entry(name).Settings) != withSortedIndexes(*declared) {
@@ -329,16 +410,16 @@ func (p *Provisioner) logDifferences(applied *ledger) error {
 		return err
 	}
 	for _, declared := range p.config.Spec.users.Users() {
-		if len(applied.newGrants(declared)) > 0 {
+		if _, wasApplied := applied.Users[declared.Name]; !wasApplied {
 			continue // Warnings reports it
 		}
 		current, exists := users.User(declared.Name)
 		if !exists {
-			log.Warn("a provisioned user was removed, and is not created again: remove it from the node's settings, or use POST /v1/users/NAME", "user", declared.Name)
+			log.Warn("a provisioned user was removed, and is not created again: remove it from the node's settings, or write a new password to its file", "user", declared.Name)
 			continue
 		}
 		if current.PasswordHash() != declared.PasswordHash() {
-			log.Warn("a user's password differs from the password file, and stays as it is: to change it, use PUT /v1/users/NAME/password", "user", declared.Name)
+			log.Warn("a user's password differs from the password file, and stays as it is: to change it, write a new password to the file, or use PUT /v1/users/NAME/password", "user", declared.Name)
 		}
 		if !slices.Equal(current.Grants, declared.Grants) {
 			log.Warn("a user's grants differ from --provision-file (RONDO_PROVISION_FILE), and stay as they are: update the file, or use PUT /v1/users/NAME", "user", declared.Name)

@@ -9,12 +9,16 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 )
 
 // The first founder reports its start although the others are missing, and then keeps its status current.
@@ -54,4 +58,15 @@ func TestUnitDoesNotRestartAfterAnInvalidSetting(t *testing.T) {
 	unit, err := os.ReadFile("../../../deploy/rondo.service")
 	require.NoError(t, err)
 	assert.Contains(t, string(unit), fmt.Sprintf("\nRestartPreventExitStatus=%d\n", code))
+}
+
+func TestLostSettingsStopTheService(t *testing.T) {
+	dir := t.TempDir()
+	const identity = `{"format":11,"id":"0123456789abcdef0123456789abcdef","safeguards":{"secret":true}}`
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "node.json"), []byte(identity), 0o600))
+	args := []string{"serve", "--data", dir, "--http", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0"}
+	var stderr strings.Builder
+	code := Main(t.Context(), args, nil, io.Discard, &stderr, func(string) (string, bool) { return "", false })
+	assert.Equal(t, serve.ExitInvalidSetting, code)
+	assert.Contains(t, stderr.String(), "RONDO_SECRET_FILE")
 }

@@ -27,5 +27,6 @@ func TestGoldenSamples(t *testing.T) {
 			FileID:        disk.FileID{Inode: 5, BirthTime: 6},
 			IsCopy:        true,
 		}),
+		golden.JSON("safeguards", Safeguards{Secret: true, LimitsAnonymous: true}),
 	)
 }

@@ -60,6 +60,15 @@ type Identity struct {
 
 	// CopyID is the number of the last start at which IsCopy was set, or 0 if there was none.
 	CopyID uint64 `json:"copy_id,omitempty"`
+
+	// Safeguards are those of the last start, or nil if none has recorded them.
+	Safeguards *Safeguards `json:"safeguards,omitempty"`
+}
+
+// Safeguards says which settings have kept strangers from the node's data.
+type Safeguards struct {
+	Secret          bool `json:"secret,omitempty"`           // it had a cluster secret
+	LimitsAnonymous bool `json:"limits_anonymous,omitempty"` // --anonymous was none, read or write
 }
 
 // HasFormat1 reports whether the database may have records of format 1, which must be converted.

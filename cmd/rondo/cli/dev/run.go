@@ -178,7 +178,7 @@ func configureNodes(opts options) ([]*proc.Process, error) {
 		if opts.expose {
 			n.HTTPHost = opts.httpHost()
 		}
-		if opts.expose && !opts.secure {
+		if !opts.secure { // the file "secret" decides below whether the cluster was secured
 			n.Args = append(n.Args, "--insecure")
 		}
 		seeds = append(seeds, fmt.Sprintf("%s:%d", n.Host, n.Gossip))

@@ -117,7 +117,11 @@ func serve(ctx context.Context, config node.Config, notifySocket string, logger 
 	if err != nil {
 		return shell.ErrorWithExitCode(ExitInvalidSetting, err, "")
 	}
-	if err := n.Open(); err != nil {
+	err = n.Open()
+	if errors.Is(err, node.ErrUnprotected) {
+		return shell.ErrorWithExitCode(ExitInvalidSetting, err, "")
+	}
+	if err != nil {
 		return fmt.Errorf("start node: %w", err)
 	}
 	stopReporting := reportToSystemd(notifySocket, n, logger)

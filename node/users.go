@@ -1,0 +1,51 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/rondodb/rondo/cluster/topology"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/node/provision"
+	"github.com/rondodb/rondo/ring"
+)
+
+// apiAgreement is the consensus on the layout as the API uses it.
+type apiAgreement struct{ *topology.Manager }
+
+// ChangePart also tells the provisioners about a change of the users, in the same agreement.
+func (a apiAgreement) ChangePart(ctx context.Context, number ring.Part, change func(current []byte) ([]byte, error)) error {
+	if number != ring.Users {
+		return a.Manager.ChangePart(ctx, number, change)
+	}
+	return a.ChangeParts(ctx, func(current *ring.Layout) (map[ring.Part][]byte, error) {
+		users, err := change(current.Part(ring.Users))
+		if err != nil {
+			return nil, err
+		}
+		return provision.UserParts(current, users)
+	})
+}
+
+// confirmUsers closes usersConfirmed once a majority of the voters has no newer layout than this node, which
+// may have missed a revocation while it was down.
+func (in *instance) confirmUsers(ctx context.Context) {
+	select {
+	case <-in.formed:
+	case <-ctx.Done():
+		return
+	}
+
+	// An attempt waits for every voter, so the first ones are short.
+	timeouts := pacing.Backoff{Initial: 250 * time.Millisecond, Max: 2 * time.Second}
+	for ctx.Err() == nil {
+		attempt, cancel := context.WithTimeout(ctx, timeouts.Next())
+		if in.topology.IsNewest(attempt, in.Layout()) {
+			cancel()
+			close(in.usersConfirmed)
+			return
+		}
+		<-attempt.Done()
+		cancel()
+	}
+}
