@@ -20,15 +20,17 @@ const metaLastStart = "node/last-start"
 
 // startSettings describes a start. It is stored as JSON.
 type startSettings struct {
-	CopyID     uint64   `json:"copy_id"`
-	GossipAddr string   `json:"gossip"`
-	Join       []string `json:"join"` // sorted
-	Weight     int      `json:"weight"`
-	Partitions int      `json:"partitions"`
+	ID         ring.NodeID `json:"id"`
+	CopyID     uint64      `json:"copy_id"`
+	GossipAddr string      `json:"gossip"`
+	Join       []string    `json:"join"` // sorted
+	Weight     int         `json:"weight"`
+	Partitions int         `json:"partitions"`
 }
 
 func (in *instance) startSettings() startSettings {
 	return startSettings{
+		ID:         in.store.NodeID(),
 		CopyID:     in.store.CopyID(),
 		GossipAddr: in.advertised.gossip,
 		Join:       slices.Sorted(slices.Values(in.config.Join)),
@@ -47,6 +49,9 @@ func (in *instance) loadLastStart() (startSettings, error) {
 	}
 	if err := json.Unmarshal(stored, &last); err != nil {
 		return last, fmt.Errorf("read the settings of the last start: %w", err)
+	}
+	if id := in.store.NodeID(); last.ID != id {
+		return last, fmt.Errorf("node.json in %s is damaged or from another node: its id is %s, but the database belongs to %s; write that id into the file", in.config.Data, string(id), string(last.ID))
 	}
 	return last, nil
 }

@@ -2,6 +2,9 @@ package node
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -73,6 +76,28 @@ func TestMinorityDiscardsNoSiblingsAfterARestart(t *testing.T) {
 		assert.False(t, buckets.LastWriteWins("b"), "with two of five")
 		a.do("start n3", "wait 20s")
 		assert.True(t, buckets.LastWriteWins("b"), "with three of five")
+	})
+}
+
+func TestDamagedNodeIDIsRefused(t *testing.T) {
+	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k", "1")
+		a.do("crash n1")
+		n1 := a.s.hosts[0]
+		replaceID := func(old, next string) {
+			path := filepath.Join(n1.dir, identityFile)
+			content, err := os.ReadFile(path)
+			require.NoError(t, err)
+			require.NoError(t, os.WriteFile(path, []byte(strings.Replace(string(content), old, next, 1)), 0o600))
+		}
+		damaged := strings.Repeat("a", 32)
+		replaceID(string(n1.id), damaged)
+		require.ErrorContains(t, a.s.boot(n1), "the database belongs to "+string(n1.id))
+
+		replaceID(damaged, string(n1.id))
+		a.http.CloseIdleConnections()
+		a.restart("n1")
+		a.wantValue("n1", "kv/b/k", "1")
 	})
 }
 
