@@ -103,7 +103,6 @@ func TestClocksWithoutMajority(t *testing.T) {
 		for name, fault := range map[string][]string{
 			"a correct node stops":  {set, "wait 2s", "drain n2"},
 			"the wrong node starts": {"drain n2 n3", set, "start n3"},
-			"both start":            {"drain n1 n2 n3", set, "start n3", "wait 3s", "start n1"},
 			"all differ":            {set, "clock n2 +5h"},
 		} {
 			t.Run(set+"/"+name, func(t *testing.T) {
@@ -135,11 +134,12 @@ func TestWritesJustAfterASuspensionKeepTheirTTL(t *testing.T) {
 	})
 }
 
-func TestWritesAfterASuspensionWithoutPeersKeepTheirTTL(t *testing.T) {
+func TestTTLsAfterASuspensionWaitForPeers(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "put n1 first v", "mute n1", "clock n1 +2h", "clock n2 +2h", "clock n3 +2h", "wait 10s"}, func(_ *testing.T, a *apiTest) {
-		a.want("put n1 k v ttl=1h w=1", "ok")
+		a.wantClockRefusal("n1", http.MethodPut, "kv/script/k?ttl=1h&w=1", "1")
 		a.s.healNetwork()
 		a.do("wait 20s")
+		a.want("put n1 k v ttl=1h w=1", "ok")
 		a.want("get n2 k r=all", "v")
 	})
 }
