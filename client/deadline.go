@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,8 @@ const deadlineMargin = 2 * time.Second
 // nodeClock estimates the clock at one address from the Date headers of its responses. The zero value
 // assumes that it agrees with this machine's. It is safe for concurrent use.
 type nodeClock struct {
-	offset atomic.Int64 // the node's clock minus this machine's, in nanoseconds
+	offset   atomic.Int64 // the node's clock minus this machine's, in nanoseconds
+	observed atomic.Bool
 }
 
 // observe corrects the estimate if it contradicts a response that has just arrived, to a request that
@@ -35,6 +37,22 @@ func (c *nodeClock) observe(header http.Header, sent time.Time) {
 	lowest := time.Until(date)
 	highest := date.Add(time.Second).Sub(sent)
 	c.offset.Store(int64(min(max(time.Duration(c.offset.Load()), lowest), highest)))
+	c.observed.Store(true)
+}
+
+// ClusterTime estimates the time by which values expire, to about a second, from the responses so far. It
+// is the earliest among the nodes, and that of this machine until one has responded.
+func (c *Client) ClusterTime() time.Time {
+	var offsets []int64
+	for i := range c.clocks {
+		if clock := &c.clocks[i]; clock.observed.Load() {
+			offsets = append(offsets, clock.offset.Load())
+		}
+	}
+	if len(offsets) == 0 {
+		return time.Now()
+	}
+	return time.Now().Add(time.Duration(slices.Min(offsets)))
 }
 
 // needsDeadline reports whether a request is an API write that is not streamed, and has no

@@ -20,7 +20,8 @@ type Engine struct {
 
 	MinScrubBytes int64 // see backup.LocationOptions
 
-	// Now dates backups, and decides which values are too old to restore or import. nil uses time.Now.
+	// Now returns the cluster time, which dates backups, and decides which values are too old to restore or
+	// import. If it is nil, this machine's clock does the first, and Client.ClusterTime the second.
 	Now func() time.Time
 
 	// Warn receives problems that do not stop an operation, and Note other things that its user should know.
@@ -46,7 +47,7 @@ type Engine struct {
 
 func (e Engine) now() time.Time {
 	if e.Now == nil {
-		return time.Now()
+		return e.Client.ClusterTime()
 	}
 	return e.Now()
 }

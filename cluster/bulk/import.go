@@ -88,6 +88,7 @@ type Import struct {
 
 	sample         atomic.Pointer[SampleKey] // the first key that this run stored
 	mayHaveWritten atomic.Bool               // see ImportProgress
+	knowsTime      atomic.Bool               // see learnClusterTime
 
 	mu         sync.Mutex // guards changes of checkpoint, and reads by other goroutines than that of Run
 	checkpoint Checkpoint

@@ -126,6 +126,9 @@ func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) e
 // tryStoreBatch tries once to store records. It returns those that are neither stored nor failed
 // permanently, with the error of one of them.
 func (im *Import) tryStoreBatch(ctx context.Context, c *client.Client, records []record) (remaining []record, err error) {
+	if err := im.learnClusterTime(ctx, c, records); err != nil {
+		return records, err
+	}
 	records = im.dropExpired(records)
 	if len(records) == 0 {
 		return nil, nil
@@ -172,6 +175,21 @@ func (im *Import) tryStoreIndividually(ctx context.Context, c *client.Client, re
 		}
 	}
 	return remaining, lastErr
+}
+
+// learnClusterTime gets a response from a node before the first value is dropped as expired, because this
+// machine's clock may be ahead. It fails only if no node responds.
+func (im *Import) learnClusterTime(ctx context.Context, c *client.Client, records []record) error {
+	now := im.engine.now()
+	hasExpired := func(rec record) bool { return len(unexpiredVersions(rec.values, now)) < len(rec.values) }
+	if im.engine.Now != nil || im.knowsTime.Load() || !slices.ContainsFunc(records, hasExpired) {
+		return nil
+	}
+	if _, err := c.With(im.options.Write).Batch(ctx, im.options.Bucket, nil); isNoResponse(err) {
+		return err
+	}
+	im.knowsTime.Store(true)
+	return nil
 }
 
 // dropExpired removes the expired values from records. It counts and omits records that have none
