@@ -85,7 +85,7 @@ const (
 	WarningAutoRemoval      = "auto_removal"      // see Cluster.AutoRemoval
 	WarningBackup           = "backup"            // backups are failing, suspended, damaged or lost
 	WarningBackupLocation   = "backup_location"   // a node cannot read the location, or misses a backup there
-	WarningClocksDisagree   = "clocks_disagree"   // no majority of the members agrees on the time
+	WarningClocksDisagree   = "clocks_disagree"   // no majority of the members agrees on the time, or it was set back
 	WarningFormerMember     = "former_member"     // a replaced or fenced node is running
 	WarningGCBlocked        = "gc_blocked"        // garbage collection has been blocked for 15 minutes
 	WarningHintsStalled     = "hints_stalled"     // hints for a live node have not been delivered for a minute

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/sigv4"
@@ -168,6 +169,9 @@ func (x *serverCall) newSession(header string) (*authSession, error) {
 		}
 		return nil, x.UnauthenticatedError("incorrect user name or password%s", s.proxyCredentialsAdvice())
 	}
+	if err := s.checkExpiryIsKnown(expires); err != nil {
+		return nil, err
+	}
 	if x.server.hasExpired(expires) {
 		x.claimedUser = user.Name
 		return nil, x.UnauthenticatedError("the password of user %s expired at %s", user.Name, expires.Format(time.RFC3339))
@@ -220,7 +224,15 @@ func parseCredentials(header string) (name, password string, ok bool) {
 	return "", "", false
 }
 
-// hasExpired reports whether an expiry time has passed. The zero time never does.
+// hasExpired reports whether an expiry time has passed by any clock that may be right. The zero time never does.
 func (s *Server) hasExpired(expires time.Time) bool {
-	return !expires.IsZero() && !s.config.CredentialTime().Before(expires)
+	return !expires.IsZero() && s.config.ClockLag() >= expires.Sub(s.config.Now())
+}
+
+// checkExpiryIsKnown returns an error if the clocks disagree on whether a password has expired.
+func (s *Server) checkExpiryIsKnown(expires time.Time) error {
+	if s.hasExpired(expires) && s.config.Now().Before(expires) {
+		return problem.Reject(api.CodeQuorumUnavailable, "this node cannot tell whether the password has expired, because the clocks that it knows disagree: check NTP on all nodes, and start those that are down")
+	}
+	return nil
 }

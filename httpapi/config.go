@@ -77,8 +77,11 @@ type Config struct {
 	Version string           // of the build
 	NodeID  string           // unique in the cluster; "" generates one
 
-	// CredentialTime decides whether passwords and signatures have expired; nil uses Now.
-	CredentialTime func() time.Time
+	// ClockLag returns how far Now may be behind; nil means that it is exact.
+	ClockLag func() time.Duration
+
+	// SignatureTime decides whether signatures have expired; nil uses Now.
+	SignatureTime func() time.Time
 
 	// IsProvisioning reports whether a bucket is about to be created, so that requests for its keys must
 	// be refused. It may be nil.
@@ -154,8 +157,11 @@ func (c *Config) setDefaults() {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	if c.CredentialTime == nil {
-		c.CredentialTime = c.Now
+	if c.ClockLag == nil {
+		c.ClockLag = func() time.Duration { return 0 }
+	}
+	if c.SignatureTime == nil {
+		c.SignatureTime = c.Now
 	}
 	if c.Nodes == nil {
 		c.Nodes = func() []rpc.Node { return nil }

@@ -113,7 +113,7 @@ func (x *serverCall) authenticateWithBody(limit int64) error {
 // authenticateSigned verifies a Signature Version 4. An unknown access key is rejected before the body
 // is read.
 func (x *serverCall) authenticateSigned(limit int64) error {
-	signature, err := sigv4.Parse(x.Request, x.server.config.CredentialTime())
+	signature, err := sigv4.Parse(x.Request, x.server.config.SignatureTime())
 	if err != nil {
 		return signatureError(err)
 	}
@@ -192,6 +192,9 @@ func (x *serverCall) newSignedSession(signature *sigv4.Signature) (*authSession,
 	}
 	if user == nil {
 		return nil, problem.Reject(problem.Unauthenticated, "the access key is not that of a Rondo user's current password: use the access_key that POST /v1/users/NAME or PUT /v1/users/NAME/password returned with the password (rondo user access-key)")
+	}
+	if err := s.checkExpiryIsKnown(expires); err != nil {
+		return nil, err
 	}
 	if x.server.hasExpired(expires) {
 		x.claimedUser = user.Name

@@ -38,12 +38,6 @@ func (l *clockLog) observe(h *simHost, part any) {
 		c.Now = l.wrap(h, c.Now)
 	case *quorum.Config:
 		c.Now = l.wrap(h, c.Now)
-		extend := c.ExtendTTL
-		c.ExtendTTL = func(ttl time.Duration) time.Duration {
-			extended := extend(ttl)
-			l.record(extended - ttl + max(0, time.Until(c.Now())))
-			return extended
-		}
 	}
 }
 

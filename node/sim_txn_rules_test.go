@@ -180,7 +180,7 @@ func withTxnRules(t *testing.T, test func(t *testing.T, r *txnRules)) {
 			Buckets:    in.buckets,
 			Membership: in.members,
 			Now:        func() time.Time { return time.Now().Add(r.skew) },
-			ExtendTTL:  r.node(0).clock.ExtendTTL,
+			Lag:        r.node(0).clock.Lag,
 			ReadOnlyReason: func() string {
 				if r.readOnly.Load() {
 					return "backup"

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -66,11 +67,8 @@ func (in *instance) ownWarnings() []api.Warning {
 			Message: "garbage collection has been blocked for at least 15 minutes, so deleted and expired keys accumulate on disk; with the name of one of these nodes, GET /v1/tombstones?node=NAME says what it waits for.",
 		})
 	}
-	if in.clock.Status().NoMajority {
-		warnings = append(warnings, api.Warning{
-			Code:    api.WarningClocksDisagree,
-			Message: "no majority of the members agrees on the time, so values and locks may expire late; check NTP on all nodes.",
-		})
+	if message := in.describeClockDoubt(); message != "" {
+		warnings = append(warnings, api.Warning{Code: api.WarningClocksDisagree, Message: message})
 	}
 	for _, variable := range in.config.UnknownVariables {
 		warnings = append(warnings, api.Warning{
@@ -179,4 +177,16 @@ func (in *instance) warningsFrom(reports []health.Report) []api.Warning {
 		warnings = append(warnings, api.Warning{Code: api.WarningBackup, Nodes: []string{}, Message: message})
 	}
 	return warnings
+}
+
+// describeClockDoubt returns the message of api.WarningClocksDisagree, or "" if the clocks agree.
+func (in *instance) describeClockDoubt() string {
+	status := in.clock.Status()
+	switch {
+	case status.SetBack > 0 && !status.NoMajority:
+		return fmt.Sprintf("the clocks have been set back, so requests that depend on a TTL fail until they have caught up; check NTP on all nodes; if the clocks are right now, stop each of these nodes in turn, delete %s, and start it again.", in.clockFile())
+	case status.NoMajority || in.clock.Lag() > 0:
+		return "no majority of the members agrees on the time, so requests that depend on a TTL can fail; check NTP on all nodes, and start those that are down."
+	}
+	return ""
 }

@@ -24,7 +24,10 @@ func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions
 	options.purpose = sampledRead
 	err = c.serveClientOperation(ctx, &c.reads, func(ctx context.Context) (e *request.Error) {
 		result, e = c.get(ctx, key, options)
-		return e
+		if e != nil {
+			return e
+		}
+		return c.checkExpiry(ctx, &result)
 	})
 	if err != nil {
 		return ReadResult{}, err
@@ -34,10 +37,10 @@ func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions
 	return result, nil
 }
 
-// medianTime returns the lower median of times, which must not be empty.
-func (r *ReadResult) medianTime() uint64 {
+// medianTimes returns the lower and the upper median of times, which must not be empty.
+func (r *ReadResult) medianTimes() (lower, upper uint64) {
 	slices.Sort(r.times)
-	return r.times[(len(r.times)-1)/2]
+	return r.times[(len(r.times)-1)/2], r.times[len(r.times)/2]
 }
 
 // reportSiblings tells the observer if a read returns more than one value.

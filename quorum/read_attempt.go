@@ -387,12 +387,17 @@ func (a *readAttempt) recordReply(reply readReply) {
 	a.tally.RecordObject(i, reply.Digest, object, reply.StableTimestamp)
 }
 
+// latestTime returns the latest cluster time among the replicas that have responded.
+func (a *readAttempt) latestTime() (latest uint64) {
+	for i := range a.results {
+		latest = max(latest, a.results[i].clock)
+	}
+	return latest
+}
+
 // resultForWrite returns the result of a baseRead.
 func (a *readAttempt) resultForWrite(merged vclock.Object) ReadResult {
-	result := ReadResult{Object: merged}
-	for i := range a.results {
-		result.latestTime = max(result.latestTime, a.results[i].clock)
-	}
+	result := ReadResult{Object: merged, latestTime: a.latestTime()}
 	if a.options.purpose != everyOwnerRead {
 		return result
 	}

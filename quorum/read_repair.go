@@ -175,6 +175,7 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 	}
 	observer := a.c.config.Observer
 	result := ReadResult{Object: version.ResolveSiblings(a.target.bucket.Type(), merged), Receipt: a.receipt(), Omitted: a.omittedNodes()}
+	result.latestTime = a.latestTime()
 	agreed := a.tally.ReplicasAgree()
 	if result.Receipt.Fallbacks > 0 {
 		observer.Event(EventFallbackRead, result.Receipt.Fallbacks)

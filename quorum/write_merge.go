@@ -160,6 +160,12 @@ func (w *write) readStrictBase(ctx context.Context, options ReadOptions) (versio
 	if e != nil {
 		return version.ReadBase{}, e
 	}
+	// A replica that has just started reports its own clock, and two replicas have no majority.
+	if lower, upper := current.medianTimes(); upper > lower+replicaClockTolerance && !w.version.Value.Delete {
+		if e := (version.Doubt{Earliest: lower, Latest: upper}).Check(current.Object); e != nil {
+			return version.ReadBase{}, e
+		}
+	}
 	base := w.c.newDocumentBase(w.key, current)
 	base.FromEachRegion = options.R == request.EachQuorum || hasOnePrimaryRegion(w.target.layout)
 	return base, nil
@@ -187,7 +193,7 @@ func hasManyExpiredContents(object vclock.Object) bool {
 func (c *Coordinator) newDocumentBase(key ring.Key, current ReadResult) version.ReadBase {
 	base := version.ReadBase{Object: current.Object, StableTimestamp: c.store.StableTimestamp(key), OwnerClocks: current.ownerClocks}
 	if len(current.times) > 0 {
-		base.Now = current.medianTime()
+		base.Now, _ = current.medianTimes()
 	}
 	return base
 }

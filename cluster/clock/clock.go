@@ -6,7 +6,10 @@
 //
 //  1. If a majority of the members agrees, use its time, which is then confirmed.
 //  2. If this node or a peer has a time that was confirmed earlier, continue with that.
-//  3. Use the earliest clock, and extend new TTLs to the latest, so that nothing expires early.
+//  3. Use the earliest clock, so that nothing expires early.
+//
+// While a clock that this node knows may be right and is later than the cluster time, Clock.Lag says by how
+// much. Requests whose result depends on the difference then fail.
 //
 // As in Cristian's algorithm, a reading is an interval as long as its round trip. Delays therefore
 // make a comparison less precise, but never make correct clocks disagree.
@@ -29,8 +32,8 @@ const (
 	readTimeout   = 2 * time.Second
 	awaitTimeout  = 500 * time.Millisecond
 
-	// maxExtension keeps expiry times valid beside a clock that is wrong by centuries.
-	maxExtension = 100 * 365 * 24 * time.Hour
+	// longestLag prevents overflows beside a clock that is wrong by centuries.
+	longestLag = 200 * 365 * 24 * time.Hour
 )
 
 var readMethod = rpc.Method[struct{}, response]{ID: rpc.ReadClock, Timeout: readTimeout}
@@ -57,6 +60,9 @@ type Status struct {
 	// NoMajority means that the clocks that respond disagree, and that no majority of the members
 	// agrees. It excludes Outlier.
 	NoMajority bool
+
+	// SetBack is how far the cluster time is before a time that it has already reached, or 0.
+	SetBack time.Duration
 }
 
 // Clock is the cluster time on one node. It is safe for concurrent use once Attach has returned.
@@ -65,13 +71,18 @@ type Clock struct {
 	origin  time.Time // on the monotonic clock
 	cluster Cluster
 
-	mu    sync.Mutex // serializes changes of state
-	state atomic.Pointer[state]
+	mu      sync.Mutex // guards reached, and serializes changes of state
+	state   atomic.Pointer[state]
+	reached time.Time // a confirmed time that has passed, or zero; see setback.go
+
+	firstConfirmed chan struct{} // closed by markConfirmed
+	markConfirmed  func()
 }
 
 // New returns a Clock that starts at the time of this machine's wall clock.
 func New(wall func() time.Time) *Clock {
-	c := &Clock{wall: wall, origin: time.Now()}
+	c := &Clock{wall: wall, origin: time.Now(), firstConfirmed: make(chan struct{})}
+	c.markConfirmed = sync.OnceFunc(func() { close(c.firstConfirmed) })
 	c.state.Store(&state{base: c.readOwn().earliest})
 	return c
 }
@@ -88,13 +99,13 @@ func (c *Clock) Now() time.Time { return c.state.Load().base.Add(time.Since(c.or
 // Status returns the result of the latest comparison. It never blocks.
 func (c *Clock) Status() Status { return c.state.Load().Status }
 
-// ExtendTTL adds to the TTL of a new value how far Now may be behind, which is 0 while a majority
-// agrees. A TTL of 0 means none, and stays 0.
-func (c *Clock) ExtendTTL(ttl time.Duration) time.Duration {
-	if ttl == 0 {
-		return 0
+// Lag returns how far Now may be behind, which is 0 while the known clocks agree. It never blocks.
+func (c *Clock) Lag() time.Duration {
+	s := c.state.Load()
+	if s.SetBack-tolerance > s.maxLag { // all known clocks have been set back
+		return min(s.SetBack, longestLag) + unknownDowntime
 	}
-	return ttl + min(c.state.Load().maxLag, maxExtension)
+	return min(s.maxLag, longestLag)
 }
 
 // IsCompared is false while Now rests on this node's clock alone, although the ring may have other
@@ -102,7 +113,7 @@ func (c *Clock) ExtendTTL(ttl time.Duration) time.Duration {
 func (c *Clock) IsCompared() bool { return c.state.Load().compared }
 
 // ConfirmedOrOwn returns the cluster time if a majority has confirmed it, and otherwise this machine's.
-// It is for credentials, which the slow clock of another node must not revive.
+// It is for the age of signatures, which the wrong clock of another node must not affect.
 func (c *Clock) ConfirmedOrOwn() time.Time {
 	if c.state.Load().confirmed {
 		return c.Now()
@@ -137,13 +148,18 @@ func (c *Clock) Earliest(ctx context.Context) (time.Time, error) {
 }
 
 // Await compares the clocks if it has never done so, or if the wall clock has jumped since: the machine may
-// have been suspended, which stops the monotonic clock. It gives up after awaitTimeout, or a quarter of the
-// time that ctx has left, because a node that is cut off must still serve what it can. It reports whether
-// Now can be trusted.
+// have been suspended, which stops the monotonic clock. It reports whether the comparison is current.
 func (c *Clock) Await(ctx context.Context) bool {
 	if c.isCurrent() {
 		return true
 	}
+	c.Compare(ctx)
+	return c.isCurrent()
+}
+
+// Compare compares the clocks for a request. It gives up after awaitTimeout, or a quarter of the time that
+// ctx has left, because a node that is cut off must still serve what it can.
+func (c *Clock) Compare(ctx context.Context) {
 	timeout := awaitTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/4)
@@ -151,7 +167,6 @@ func (c *Clock) Await(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c.compare(ctx)
-	return c.isCurrent()
 }
 
 // isCurrent reports whether the wall clock has been compared since its last jump.
@@ -180,7 +195,7 @@ func (c *Clock) Run(ctx context.Context) {
 func (c *Clock) needsComparison(ctx context.Context, turn int) bool {
 	s := c.state.Load()
 	own := c.readOwn()
-	if !s.confirmed || s.Status != (Status{}) || own.offsetFrom(s.base).Abs() > time.Millisecond {
+	if !s.confirmed || s.Status != (Status{}) || s.maxLag > 0 || own.offsetFrom(s.base).Abs() > time.Millisecond {
 		return true
 	}
 	peers := c.reachablePeers(c.cluster.Layout())
@@ -223,7 +238,7 @@ func (c *Clock) compare(ctx context.Context) {
 	if _, found := votes.majority(); found || len(votes.peers) > 0 {
 		next.ownWall = votes.own.earliest
 	}
-	c.state.Store(&next)
+	c.publish(next)
 }
 
 func (c *Clock) reachablePeers(layout *ring.Layout) (peers []ring.NodeID) {

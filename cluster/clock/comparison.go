@@ -108,13 +108,23 @@ func (c *comparison) nextState(s state) state {
 	case len(c.peers) > 0:
 		s = c.stateWithoutMajority(s)
 	default:
-		s.NoMajority = false
-		if ahead := c.own.offsetFrom(s.base); ahead > tolerance {
-			s.maxLag = max(s.maxLag, ahead) // the machine may have been suspended
-		}
+		s = c.stateAlone(s)
 	}
 	s.Offset = c.own.offsetFrom(s.base)
 	s.Outlier = hasMajority && s.Offset.Abs() > outlierOffset
+	return s
+}
+
+// stateAlone keeps the earlier doubts, and adds those that a jump of this node's wall clock raises.
+func (c *comparison) stateAlone(s state) state {
+	s.NoMajority = false
+	switch ahead := c.own.offsetFrom(s.base); {
+	case ahead > tolerance: // the machine may have been suspended
+		s.maxLag = max(s.maxLag, ahead)
+	case ahead < -tolerance && !s.confirmed: // the clock may have been corrected
+		s.base = s.base.Add(ahead)
+		s.maxLag -= ahead
+	}
 	return s
 }
 
@@ -138,7 +148,11 @@ func (c *comparison) stateWithoutMajority(s state) state {
 		next.base = slowest.nearest(s.base)
 	}
 
-	// Even a confirmed time can be behind, because the monotonic clock of a suspended machine stops.
+	// Even a confirmed time can be behind, because the monotonic clock of a suspended machine stops. If
+	// that has happened to all that respond, only their wall clocks show it.
+	if (reading{next.base, next.base}).countAgreeing(walls) == 0 {
+		candidates = append(candidates, walls...)
+	}
 	for _, candidate := range candidates {
 		if ahead := candidate.offsetFrom(next.base); ahead > tolerance {
 			next.maxLag = max(next.maxLag, ahead)

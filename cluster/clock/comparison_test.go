@@ -7,6 +7,23 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
+func TestJumpsThatNoMajorityHasSeen(t *testing.T) {
+	before := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	off := func(by time.Duration) reading { return newReading(before.Add(by), 0, 0) }
+	confirmed := state{base: before, compared: true, confirmed: true}
+
+	suspended := peerReading{wall: off(time.Hour), confirmed: new(off(0))}
+	minority := comparison{own: off(time.Hour), peers: []peerReading{suspended}, members: 5, isMember: true}
+	assert.Equal(t, time.Hour, minority.nextState(confirmed).maxLag, "both machines were suspended")
+
+	minority.peers[0].wall = off(0)
+	assert.Zero(t, minority.nextState(confirmed).maxLag, "only this node's clock has jumped")
+
+	alone := comparison{own: off(-time.Hour), members: 3, isMember: true}
+	assert.Zero(t, alone.nextState(confirmed).maxLag, "a confirmed time has certainly passed")
+	assert.Equal(t, state{base: before.Add(-time.Hour), maxLag: time.Hour}, alone.nextState(state{base: before}), "either reading may be right")
+}
+
 func TestFirstComparison(t *testing.T) {
 	right := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	off := func(by time.Duration) reading { return newReading(right.Add(by), 0, 0) }

@@ -2,6 +2,7 @@ package txn
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -23,6 +24,9 @@ func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *re
 		op := &result.Operations[i]
 		op.Object = visibleRegister(object.Siblings[0])
 		versions[i], op.Err = t.evaluateOperation(i, object)
+		if e, ok := errors.AsType[*request.Error](op.Err); ok && e.Code == api.CodeQuorumUnavailable {
+			return Result{}, nil, e // the clocks disagree, which is no fault of the operation
+		}
 		result.Rejected = result.Rejected || op.Err != nil
 		if versions[i] != nil {
 			highest = max(highest, object.MaxTime())
@@ -114,7 +118,8 @@ func (t *transaction) evaluateOperation(i int, stored vclock.Object) (*vclock.Si
 		Key:      t.keys[i].Name,
 		Indexes:  bucket.Index,
 		Value:    *value,
-		TTL:      config.ExtendTTL(value.EffectiveTTL(bucket)),
+		TTL:      value.EffectiveTTL(bucket),
+		Doubt:    version.DoubtAfter(now(), config.Lag()),
 	}
 	var old *vclock.Sibling
 	if current.CountValues() > 0 {

@@ -63,8 +63,8 @@ type Config struct {
 	// Now returns the cluster time, from which revisions are derived.
 	Now func() time.Time
 
-	// ExtendTTL adds to the TTL of a new value how far the cluster time may be behind.
-	ExtendTTL func(time.Duration) time.Duration
+	// Lag returns how far the cluster time may be behind.
+	Lag func() time.Duration
 
 	// Logger may be nil, which discards all messages.
 	Logger *slog.Logger

@@ -61,7 +61,7 @@ func (t *transaction) tokenWrite(locked vclock.Object, revision uint64) (keyWrit
 	recorded := vclock.Sibling{
 		// The transaction's revision may come from a wrong clock, which would delay the token's collection.
 		Time:        register.TxnRevision(locked.MaxTime(), now),
-		Expiry:      now + uint64(api.TxnIdempotencyTTL),
+		Expiry:      now + uint64(api.TxnIdempotencyTTL+t.m.config.Lag()), // it must not end early
 		ContentType: vclock.TypeBytes,
 		Value:       wire.Marshal(nil, &tokenRecord{fingerprint: t.request.Token.Fingerprint[:], revision: revision}),
 	}

@@ -67,6 +67,9 @@ func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vcloc
 	if !w.Value.Delete && !api.IsJSON(w.Value.ContentType) {
 		return vclock.Object{}, request.Reject(api.CodeInvalidArgument, `a merge bucket accepts only JSON objects, such as {"a":1}, not values of type %q`, w.Value.ContentType)
 	}
+	if e := w.Doubt.Check(old); e != nil && !w.ReplacesDocument() && !w.Value.Delete {
+		return vclock.Object{}, e
+	}
 	release := document.Reserve(old.Siblings, w.Value.Bytes)
 	defer release()
 	if w.Value.RestoresIfMissing() {
@@ -114,6 +117,9 @@ func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vcloc
 
 	hasUnseen := slices.ContainsFunc(old.Siblings, func(s vclock.Sibling) bool { return !replaced.Clock.Contains(s.Dot) })
 	if !before.Exists() || !doc.Exists() || !w.keepsExpiry(expiry, hasUnseen) {
+		if e := w.checkNewTTL(); e != nil {
+			return vclock.Object{}, e
+		}
 		expiry = w.newDocumentExpiry(now, doc.Exists())
 	}
 	if expiry > request.MaxTimestamp {

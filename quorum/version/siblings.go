@@ -15,6 +15,9 @@ const SiblingsWarning = 25
 // applyToSiblings adds the value under a new dot, and removes the siblings that the write's context
 // covers. A last-write-wins bucket then keeps only the newest sibling.
 func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
+	if e := w.checkNewTTL(); e != nil {
+		return vclock.Object{}, e
+	}
 	replaced := w.replacedContext(stored)
 	if w.Value.RestoresIfMissing() {
 		stored = ResolveSiblings(w.Type, w.mergedWithBase(stored))
