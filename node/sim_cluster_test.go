@@ -389,6 +389,9 @@ func (s *simulation) boot(h *simHost) error {
 		// may still hold the lock on its directory.
 		return err
 	}
+	if err := os.Link(filepath.Join(h.dir, clockFileName), filepath.Join(dir, clockFileName)); err != nil && !os.IsNotExist(err) {
+		return err // the file is missing at the first start
+	}
 	h.dir = dir
 	return s.open(h)
 }

@@ -20,16 +20,16 @@ import (
 // because the node may have been stopped since.
 const unknownDowntime = time.Hour
 
-// Restore loads the time that Remember has saved in a file, if there is one. It must precede Attach.
+// Restore loads the time that Remember has saved in a file, or creates the file. It must precede Attach.
 func (c *Clock) Restore(path string) error {
 	saved, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return os.WriteFile(path, nil, 0o600)
 	}
 	if err != nil {
 		return err
 	}
-	if len(saved) != 8 { // the power failed before the first write reached the disk
+	if len(saved) != 8 { // no write has reached the disk
 		return nil
 	}
 
@@ -61,10 +61,10 @@ func (c *Clock) Remember(ctx context.Context, path string, logger *slog.Logger) 
 	}
 }
 
-// keepSaving writes in place and keeps the file open, so that it works on a full disk, and puts nothing
+// keepSaving writes in place and creates no file, so that it works on a full disk, and puts nothing
 // into a directory that was emptied. It does not sync, because an earlier time is a lower bound too.
 func (c *Clock) keepSaving(ctx context.Context, path string) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
