@@ -30,6 +30,9 @@ type Files struct {
 // OpenFiles opens the files of a database. It calls onError if a file cannot be deleted in the
 // background.
 func OpenFiles(path string, onError func(error)) (*Files, error) {
+	if err := os.MkdirAll(path, privateDir); err != nil {
+		return nil, fmt.Errorf("create database directory: %w", err)
+	}
 	files, err := storage.OpenFile(path, false)
 	if err != nil {
 		return nil, fmt.Errorf("open database files: %w", err)
@@ -42,7 +45,7 @@ func OpenFiles(path string, onError func(error)) (*Files, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close(), files.Close())
 	}
-	probe, err := os.OpenFile(filepath.Join(path, probeName), os.O_RDWR|os.O_CREATE, 0o644)
+	probe, err := os.OpenFile(filepath.Join(path, probeName), os.O_RDWR|os.O_CREATE, privateFile)
 	if err != nil {
 		deleter.close()
 		return nil, errors.Join(fmt.Errorf("open database files: %w", err), dir.Close(), files.Close())

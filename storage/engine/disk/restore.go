@@ -104,13 +104,13 @@ func (r *restorableFile) restore() error {
 }
 
 func createFile(path string) (*os.File, error) {
-	return os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	return os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, privateFile)
 }
 
 // Create creates an empty file.
 func (f *Files) Create(fd storage.FileDesc) (storage.Writer, error) {
 	if fd.Type != storage.TypeJournal && fd.Type != storage.TypeManifest {
-		return f.Storage.Create(fd)
+		return f.createTable(fd)
 	}
 	if err := f.release(fd); err != nil { // a salvage may use a number again
 		return nil, err

@@ -35,7 +35,7 @@ type localCluster struct {
 func runLocalCluster(ctx context.Context, opts options, out io.Writer) error {
 	cluster := &localCluster{opts: opts, out: out}
 	if opts.data != "" {
-		if err := os.MkdirAll(opts.data, 0o755); err != nil {
+		if err := os.MkdirAll(opts.data, 0o700); err != nil {
 			return fmt.Errorf("create data directory: %w", err)
 		}
 		return cluster.run(ctx)

@@ -1,7 +1,6 @@
 package shell
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -12,27 +11,21 @@ import (
 )
 
 // WriteFileAtomically durably creates or replaces a file with the output of write. After a crash, the
-// file has either its old or its new content. An existing file keeps its permissions, a new one gets
-// 0644 less the umask, and a symbolic link is followed. If write fails, nothing changes on disk, and
+// file has either its old or its new content. An existing file keeps its permissions, a new one is
+// private to its owner, and a symbolic link is followed. If write fails, nothing changes on disk, and
 // the result wraps its error.
 func WriteFileAtomically(path string, write func(w io.Writer) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
-	mode := os.FileMode(0o644)
 	info, err := os.Stat(path)
 	exists := err == nil
-	if exists {
-		mode = info.Mode()
-	}
-	if !mode.IsRegular() {
+	if exists && !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file", path)
 	}
 
-	// Unlike os.CreateTemp, this leaves the mode of a new file to the umask.
 	dir := filepath.Dir(path)
-	tempPath := filepath.Join(dir, "."+filepath.Base(path)+"."+rand.Text()[:10])
-	temp, err := os.OpenFile(tempPath, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode.Perm())
+	temp, err := os.CreateTemp(dir, "."+filepath.Base(path)+".*") // with mode 0600
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
@@ -45,7 +38,7 @@ func WriteFileAtomically(path string, write func(w io.Writer) error) error {
 		return discard(err)
 	}
 	if exists {
-		if err := temp.Chmod(mode.Perm()); err != nil {
+		if err := temp.Chmod(info.Mode().Perm()); err != nil {
 			return discard(fmt.Errorf("write %s: %w", path, err))
 		}
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// An export has all values of a bucket, so it must not be more readable than the user allows.
-func TestWriteFileAtomicallyHonorsUmask(t *testing.T) {
+// An export has all values of a bucket, so other users must not be able to read it.
+func TestWriteFileAtomicallyCreatesPrivateFiles(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	defer syscall.Umask(syscall.Umask(0o027))
+	defer syscall.Umask(syscall.Umask(0o022))
 	wantMode := func(want os.FileMode) {
 		t.Helper()
 		err := WriteFileAtomically(path, func(io.Writer) error { return nil })
@@ -27,7 +27,7 @@ func TestWriteFileAtomicallyHonorsUmask(t *testing.T) {
 		}
 	}
 
-	wantMode(0o640)
+	wantMode(0o600)
 	require.NoError(t, os.Chmod(path, 0o664))
 	wantMode(0o664) // an existing file keeps its permissions
 }

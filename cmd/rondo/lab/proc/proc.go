@@ -134,7 +134,7 @@ func (p *Process) Start() error {
 	if err := p.checkPortsFree(); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
-	log, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	log, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
