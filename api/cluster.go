@@ -201,7 +201,7 @@ type OversizedKey struct {
 // LargeGroup is a key group that is too large for a single partition.
 type LargeGroup struct {
 	Bucket string `json:"bucket"`
-	Group  Key    `json:"group"` // the common prefix, without the delimiter
+	Group  Key    `json:"group"` // the common prefix, without the delimiter; its fingerprint unless the user may read it
 	Keys   int64  `json:"keys"`
 	Bytes  int64  `json:"bytes"` // estimated
 }

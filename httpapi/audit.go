@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -85,16 +86,25 @@ func (x *serverCall) auditIfCovered() {
 	}
 
 	x.fillTargetFromPath()
-	key := x.Key
+	key := x.auditedKey(x.Key)
 	switch {
 	case x.Op == "users":
 		key = ops.UserNameFromPath(x.Request)
 	case x.Op == "backup":
 		key = ops.IDFromPath(x.Request)
 	case x.route.permission == writePrefix, x.route.pattern == exportPattern:
-		key = x.Prefix
+		key = x.auditedKey(x.Prefix)
 	}
 	x.addAuditRecord(key, x.LogDetails.Code)
+}
+
+// auditedKey returns a key or prefix as the audit log shows it. Only the levels that exist to record the
+// access to keys show their names.
+func (x *serverCall) auditedKey(key string) string {
+	if x.server.config.Audit >= AuditWrites {
+		return key
+	}
+	return redact.Key(key)
 }
 
 // fillTargetFromPath sets x.Bucket and x.Key for a request that was rejected before its handler did.
@@ -107,6 +117,9 @@ func (x *serverCall) fillTargetFromPath() {
 		x.Bucket, x.Key, _, _ = call.SplitBucketAndKey(x.Request.URL, keyPrefix)
 	case x.route.pattern == settingsPattern:
 		x.Bucket, _, _, _ = call.SplitBucketAndKey(x.Request.URL, call.BucketsPrefix)
+	}
+	if call.CheckBucketName(x.Bucket) != nil {
+		x.Bucket = x.auditedKey(x.Bucket) // it includes the key if the client has escaped the slash
 	}
 }
 
@@ -123,7 +136,7 @@ func (x *serverCall) AuditBatchOperation(key string, isWrite bool, err error) {
 	}
 	code := errorCode(err)
 	if isAccessDenied(code) || level >= minLevel {
-		x.addAuditRecord(key, code)
+		x.addAuditRecord(x.auditedKey(key), code)
 	}
 }
 
@@ -254,8 +267,8 @@ func (x *serverCall) auditRateKey(op string) auditRateKey {
 	return auditRateKey{host: host, op: op}
 }
 
-// describeChange returns the body of a change as JSON, without credentials. It returns "" after a 4xx
-// status, because the body of a rejected request may contain anything.
+// describeChange returns the body of a change as JSON, without credentials or keys. It returns "" after a
+// 4xx status, because the body of a rejected request may contain anything.
 func describeChange(op string, status int, body []byte) string {
 	if status >= http.StatusBadRequest && status < http.StatusInternalServerError {
 		return ""
@@ -273,6 +286,11 @@ func describeChange(op string, status int, body []byte) string {
 	}
 	if setsPassword { // so that the record does not look like a mere change of grants
 		fields["password_hash"] = json.RawMessage(`"(hidden)"`)
+	}
+	for name, value := range fields {
+		if strings.EqualFold(name, "prefix") && string(value) != `""` { // of the keys to restore
+			fields[name] = json.RawMessage(`"(hidden)"`)
+		}
 	}
 	if len(fields) == 0 {
 		return ""

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
@@ -50,11 +51,11 @@ func TestAudit(t *testing.T) {
 		AuditNone: "",
 		AuditChanges: `user=admin action="PUT /v1/buckets" bucket=b key="" outcome=ok change="{\"w\":\"all\"}"
 user=admin action="POST /v1/users" bucket="" key=bob outcome=ok change="{\"grants\":[]}"
-user=alice action="GET /v1/kv" bucket=staff key=k outcome=permission_denied
-user=alice action="POST /v1/kv" bucket=b key=x outcome=permission_denied
-user="" action="GET /v1/kv" bucket=b key=k outcome=unauthenticated
-user=alice action="GET /v1/kv" bucket=b key=k outcome=unauthenticated
-user=removed action="GET /v1/kv" bucket=b key=k outcome=unauthenticated`,
+user=alice action="GET /v1/kv" bucket=staff key=sha256:8254 outcome=permission_denied
+user=alice action="POST /v1/kv" bucket=b key=sha256:2d71 outcome=permission_denied
+user="" action="GET /v1/kv" bucket=b key=sha256:8254 outcome=unauthenticated
+user=alice action="GET /v1/kv" bucket=b key=sha256:8254 outcome=unauthenticated
+user=removed action="GET /v1/kv" bucket=b key=sha256:8254 outcome=unauthenticated`,
 		AuditWrites: `user=alice action="PUT /v1/kv" bucket=b key=k/1 outcome=ok
 user=alice action="POST /v1/kv" bucket=b key=k/2 outcome=ok`,
 		AuditAll: `user=alice action="GET /v1/kv" bucket=b key=k/1 outcome=ok
@@ -333,4 +334,20 @@ func TestAuditOfAbortedRequest(t *testing.T) {
 		assert.Error(t, err, "the connection was not cut")
 	})
 	assert.Contains(t, log.String(), "key=k outcome=aborted")
+}
+
+func TestOnlyReadersSeeTheNameOfALargeGroup(t *testing.T) {
+	f := newReplica(t)
+	passwords := map[string]string{
+		`"group":"sha256:2bd8"`: f.addUser(t, "observer", time.Time{}, "observe"),
+		`"group":"alice"`:       f.addUser(t, "reader", time.Time{}, "observe", "read b"),
+	}
+	_, server := serve(t, f, func(*Config) {})
+	for want, password := range passwords {
+		r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/v1/node", nil)
+		r.Header.Set("Authorization", "Bearer "+password)
+		w := httptest.NewRecorder()
+		server.ServeHTTP(w, r)
+		assert.Contains(t, w.Body.String(), want)
+	}
 }

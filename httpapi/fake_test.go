@@ -571,6 +571,8 @@ func (f *replica) Status() api.Node {
 		Name: "n1", ID: strings.Repeat("0", 32), Cluster: "test", Ring: 1, Retired: 1,
 		HTTP: "127.0.0.1:1", Peer: "127.0.0.1:2", Gossip: "127.0.0.1:3", Weight: 1, Version: "test",
 		Incarnation: "00000000000000a1", Ready: true, UptimeS: 1.5, Partitions: 16,
+		LargeGroups: []api.LargeGroup{{Bucket: "b", Group: "alice", Keys: 2_000_000, Bytes: 1 << 30}},
+
 		Losses: []string{},
 		Hints:  f.Hints().Targets, Repair: api.Repair{MaxSyncAgeS: 12.5, NeverInSync: 1},
 		Disk: api.Disk{

@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/pipeline"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -145,7 +146,8 @@ func (x *serverCall) finishAfterPanic(panicValue any) {
 		x.server.config.Metrics.RecordHTTPPanic()
 		x.Logger().Error("HTTP handler panicked",
 			"method", x.Request.Method,
-			"path", problem.QuoteInput(x.Request.URL.Path),
+			"route", x.route.pattern,
+			"key", redact.Key(x.Key),
 			"panic", panicValue,
 			"stack", string(debug.Stack()))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -57,7 +58,7 @@ func (g *largeGroupScanner) run(ctx context.Context) {
 			continue
 		}
 		for _, group := range found {
-			g.log.Warn("a group is too large for one partition: use more and smaller groups", "bucket", group.Bucket, "group", string(group.Group), "keys", group.Keys, "bytes", group.Bytes)
+			g.log.Warn("a group is too large for one partition: use more and smaller groups", "bucket", group.Bucket, "group", redact.Key(group.Group), "keys", group.Keys, "bytes", group.Bytes)
 		}
 		g.found.Store(&found)
 	}

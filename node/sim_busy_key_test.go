@@ -291,7 +291,7 @@ func TestBusyKeyIsNamed(t *testing.T) {
 			assert.Contains(t, response.summary(), api.CodeContention)
 			assert.Contains(t, response.Detail, `key "0" of bucket b`)
 		}
-		assert.Regexp(t, `waiting too long for a busy key.* bucket=b key=0 waiters=`, a.s.log.String())
+		assert.Regexp(t, `waiting too long for a busy key.* bucket=b key=sha256:5fec waiters=`, a.s.log.String())
 	})
 }
 

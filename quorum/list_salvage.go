@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -161,7 +162,7 @@ func (s *salvageSource) resolve(ctx context.Context, candidates []listCandidate)
 	for _, encoded := range objects {
 		object, err := vclock.DecodeObject(encoded)
 		if err != nil {
-			return 0, &request.Error{Code: api.CodeInternal, Detail: fmt.Sprintf("cannot decode a replica of the key %q", candidate.Name), Err: err}
+			return 0, &request.Error{Code: api.CodeInternal, Detail: "cannot decode a replica of the key " + redact.Key(candidate.Name), Err: err}
 		}
 		merged = vclock.MergeObjects(merged, object)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
@@ -237,7 +238,7 @@ func (l *Linearizable) logBusyKey(key ring.Key, waiters int) {
 	if !isDue || ring.IsHiddenBucket(key.Bucket) || !l.lastBusyKeyWarning.CompareAndSwap(last, now) {
 		return
 	}
-	l.c.config.Logger.Warn("requests are waiting too long for a busy key", "bucket", ring.BucketName(key.Bucket), "key", key.Name, "waiters", waiters)
+	l.c.config.Logger.Warn("requests are waiting too long for a busy key", "bucket", ring.BucketName(key.Bucket), "key", redact.Key(key.Name), "waiters", waiters)
 }
 
 // lockResolver calls Config.ResolveLock for one waiter. The calls run in the background, so that the waiter

@@ -11,6 +11,7 @@ import (
 	lderrors "github.com/syndtr/goleveldb/leveldb/errors"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/disk"
 	"github.com/rondodb/rondo/storage/engine/recovery"
@@ -257,7 +258,7 @@ func (d *database) reportCorruptObject(key ring.Key, err error) error {
 	if !errors.Is(err, ErrCorrupt) {
 		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	return d.reportCorruption(fmt.Errorf("read object %q of bucket %q: %w", key.Name, key.Bucket, err))
+	return d.reportCorruption(fmt.Errorf("read key %s of bucket %q: %w", redact.Key(key.Name), key.Bucket, err))
 }
 
 // reportCorruptMetadata reports an invalid metadata or index record, and returns an error for it.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/buffers"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/engine/disk"
@@ -204,7 +205,7 @@ func mayContainCollectedVersions(state *groupState, old, incoming vclock.Object)
 type collectedError struct{ ring.Key }
 
 func (e *collectedError) Error() string {
-	return fmt.Sprintf("%q of bucket %q: all versions were deleted or expired, and have been garbage collected", e.Name, e.Bucket)
+	return fmt.Sprintf("key %s of bucket %q: all versions were deleted or expired, and have been garbage collected", redact.Key(e.Name), e.Bucket)
 }
 
 // Collected reports that all owners had the object and collected it, so the sender may remove it.
@@ -261,7 +262,7 @@ func (o *Objects) withoutCollectedVersions(state *groupState, key ring.Key, old,
 // and errObjectsMissing if it proves the opposite. The caller holds the key's stripe.
 func (o *Objects) checkLeafComplete(group ring.ReplicaGroup, key ring.Key) error {
 	if !o.groups.treesReady(group.Partition) {
-		return disk.NotApplied(fmt.Errorf("%q of bucket %q: cannot check yet whether the versions were garbage collected: %w", key.Name, key.Bucket, ErrTreeNotReady))
+		return disk.NotApplied(fmt.Errorf("key %s of bucket %q: cannot check yet whether the versions were garbage collected: %w", redact.Key(key.Name), key.Bucket, ErrTreeNotReady))
 	}
 	complete, err := o.trees.isLeafComplete(group, ring.Leaf(key.Token))
 	if err != nil {

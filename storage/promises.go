@@ -7,6 +7,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/register"
@@ -147,7 +148,7 @@ type preemptedError struct {
 }
 
 func (e *preemptedError) Error() string {
-	return fmt.Sprintf("%q of bucket %q: preempted by another leader with ballot %x", e.Name, ring.BucketName(e.Bucket), uint64(e.by))
+	return fmt.Sprintf("key %s of bucket %q: preempted by another leader with ballot %x", redact.Key(e.Name), ring.BucketName(e.Bucket), uint64(e.by))
 }
 
 // NotApplied reports that nothing was stored.

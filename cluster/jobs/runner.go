@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/redact"
 )
 
 const (
@@ -196,6 +197,7 @@ func (r *runner) progress() api.JobProgress {
 }
 
 func (r *runner) warn(message string) {
+	message = redact.Message(message)
 	r.manager.config.Logger.Warn("job has a warning", "job", r.job.ID, "warning", message)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -212,7 +214,7 @@ func (r *runner) warningsSoFar() []string {
 
 // describe returns the text of an error, followed by its advice if it has any.
 func describe(err error) string {
-	text := truncate(err.Error())
+	text := truncate(redact.Message(err.Error())) // users who may only observe see it
 	if advice := bulk.AdviceOf(err); advice != "" {
 		text += "; " + truncate(advice)
 	}

@@ -66,7 +66,11 @@ func (h *Handlers) Export(c *call.Call, query ExportQuery) error {
 		return failure
 	}
 	c.LogDetails.Code = failure.Code
-	c.Logger().Warn("export failed", "error", failure.Detail)
+	cause := string(failure.Code)
+	if failure.Status >= http.StatusInternalServerError {
+		cause = failure.Detail // other details name the key that the export could not represent
+	}
+	c.Logger().Warn("export failed", "error", cause)
 	_, _ = out.Write(bulk.ErrorLine(failure.Detail)) // the abort reports the failure in any case
 	panic(http.ErrAbortHandler)
 }

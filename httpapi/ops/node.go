@@ -7,6 +7,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/redact"
 )
 
 // NodeInput is the input of Service.NodeStatus.
@@ -30,6 +31,12 @@ func (s *Service) NodeStatus(_ context.Context, in NodeInput) (api.Node, error) 
 	status.OversizedKeys = slices.DeleteFunc(status.OversizedKeys, func(key api.OversizedKey) bool {
 		return !in.user.IsAllowed(auth.Read, key.Bucket, string(key.Key))
 	})
+	status.LargeGroups = slices.Clone(status.LargeGroups)
+	for i, group := range status.LargeGroups {
+		if !in.user.IsAllowed(auth.Read, group.Bucket, string(group.Group)) {
+			status.LargeGroups[i].Group = api.Key(redact.Key(group.Group))
+		}
+	}
 	if in.withMerkleTrees {
 		status.Merkle = s.config.Node.Partitions()
 	}

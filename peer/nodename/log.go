@@ -4,12 +4,13 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/ring"
 )
 
 // Logger returns a logger that replaces node IDs with names: in the message, in values of type
-// ring.NodeID, in errors, and in the attribute "reason". Other strings stay as they are, because they
-// may come from a client, such as a key in the audit log.
+// ring.NodeID, in errors, and in the attributes "error" and "reason". There it also replaces keys with
+// their fingerprints. Other strings stay as they are, because they may come from a client.
 func (d *Directory) Logger(next *slog.Logger) *slog.Logger {
 	return slog.New(handler{names: d, next: next.Handler()})
 }
@@ -44,15 +45,19 @@ func (h handler) WithGroup(name string) slog.Handler {
 }
 
 func (h handler) replaceIDs(attr slog.Attr) slog.Attr {
-	if attr.Value.Kind() == slog.KindString && attr.Key == "reason" {
-		return slog.String(attr.Key, h.names.ReplaceIDs(attr.Value.String()))
+	if attr.Value.Kind() == slog.KindString && (attr.Key == "error" || attr.Key == "reason") {
+		return h.rewrite(attr)
 	}
 	if attr.Value.Kind() != slog.KindAny {
 		return attr
 	}
 	switch attr.Value.Any().(type) {
 	case ring.NodeID, []ring.NodeID, error:
-		return slog.String(attr.Key, h.names.ReplaceIDs(attr.Value.String()))
+		return h.rewrite(attr)
 	}
 	return attr
+}
+
+func (h handler) rewrite(attr slog.Attr) slog.Attr {
+	return slog.String(attr.Key, h.names.ReplaceIDs(redact.Message(attr.Value.String())))
 }

@@ -38,3 +38,11 @@ func TestLoggerLeavesClientInputAlone(t *testing.T) {
 	log.Warn("memberlist: Suspect "+oldID, "error", errors.New(oldID), "reason", oldID, "key", oldID)
 	assert.Contains(t, out.String(), `msg="memberlist: Suspect n2" node=n2 error=n2 reason=n2 key=`+oldID)
 }
+
+func TestLoggerHidesTheKeysInErrors(t *testing.T) {
+	const busy = `key "abc" of bucket b is busy`
+	var out strings.Builder
+	log := new(Directory).Logger(slog.New(slog.NewTextHandler(&out, nil)))
+	log.Warn("failed", "cause", errors.New(busy), "error", busy, "reason", busy)
+	assert.Equal(t, 3, strings.Count(out.String(), "key sha256:ba78 of bucket b"), out.String())
+}

@@ -129,7 +129,8 @@ func ContentionError(key ring.Key) *Error {
 	return Reject(api.CodeContention, "other requests kept %s busy: try again, or send fewer concurrent requests for it", DescribeKey(key))
 }
 
-// DescribeKey names a key in a message for the client. The only hidden keys that can be busy are tokens.
+// DescribeKey names a key in a message for the client, in the form that redact.Message hides from everybody
+// else. The only hidden keys that can be busy are tokens.
 func DescribeKey(key ring.Key) string {
 	if ring.IsHiddenBucket(key.Bucket) {
 		return "this idempotency key"
