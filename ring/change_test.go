@@ -343,3 +343,27 @@ func requireOwners(t fataler, want, got []NodeID, partition, n int) {
 		t.Fatalf("partition %d, n=%d: got %v, want %v", partition, n, got, want)
 	}
 }
+
+func TestIsLosslessSince(t *testing.T) {
+	members := testMembers(1, 5, 1, 1)
+	first := mustFirst(t, 16, members)
+	removeLast := func(l *Layout, acceptLoss bool) (uncounted, counted *Layout) {
+		last := len(l.Members()) - 1
+		change := must(t)(l.BeginChange(l.Members()[:last], []NodeID{l.Members()[last].ID}))
+		if acceptLoss {
+			change = must(t)(change.AcceptLoss())
+		}
+		joint := must(t)(change.AdvancePhase())
+		uncounted = must(t)(joint.AdvancePhase())
+		return uncounted, uncounted.WithDeparturesSince(joint)
+	}
+
+	uncounted, lossy := removeLast(first, true)
+	_, later := removeLast(lossy, false)
+	_, laterThanUncounted := removeLast(uncounted, false)
+	assert.False(t, lossy.IsLosslessSince(first))
+	assert.False(t, later.IsLosslessSince(first))
+	assert.True(t, later.IsLosslessSince(lossy))
+	assert.False(t, uncounted.IsLosslessSince(first))
+	assert.False(t, laterThanUncounted.IsLosslessSince(first))
+}

@@ -108,9 +108,7 @@ func (m *Manager) checkMayPropose(ctx context.Context, current *ring.Layout) err
 // settings than next, if the members agreed on them in the meantime. reason is for the log.
 func (m *Manager) commitNextVersion(ctx context.Context, current, next *ring.Layout, reason string) error {
 	for {
-		if len(m.config.Buckets.ChangeLogs(current)) > 0 { // only their tokens need the count
-			next = next.WithDeparturesSince(current)
-		}
+		next = next.WithDeparturesSince(current)
 		chosen, acceptSent, err := m.runPaxos(ctx, current, next, reason)
 		if err != nil {
 			return err

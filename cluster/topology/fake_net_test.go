@@ -107,5 +107,3 @@ func (b buckets) ReplicaCounts(*ring.Layout) (highest int, used []int) {
 func (b buckets) UsesTransactions() bool { return false }
 
 func (b buckets) HasLinearizable() bool { return b.p.h.w.registers.Load() }
-
-func (buckets) ChangeLogs(*ring.Layout) map[string]ring.ChangeLog { return nil }
