@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/redact"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -37,13 +38,14 @@ func (r *Repairer) offer(ctx context.Context, layout *ring.Layout, removal *remo
 			continue
 		}
 		if err := r.saveUnresolved(ctx, layout, removal, objects[i], result.unresolved); err != nil {
-			return nil, fmt.Errorf("save key %q, which cannot be merged: %w", objects[i].Key.Name, err)
+			return nil, fmt.Errorf("save key %s, which cannot be merged: %w", redact.Key(objects[i].Key.Name), err)
 		}
 	}
 	return results, nil
 }
 
-// saveUnresolved saves the given versions of an object, except those that provably reached the owners.
+// saveUnresolved saves the given versions of an object, except those that provably reached the owners,
+// or else were never acknowledged.
 func (r *Repairer) saveUnresolved(ctx context.Context, layout *ring.Layout, removal *removalRecord, offered message.Object, unresolved []vclock.Dot) error {
 	object, err := vclock.DecodeObject(offered.Data)
 	if err != nil {
@@ -55,7 +57,8 @@ func (r *Repairer) saveUnresolved(ctx context.Context, layout *ring.Layout, remo
 
 	replicatedUpTo := removal.replicatedUpTo(r.groupOf(layout, offered.Key))
 	object.Siblings = slices.DeleteFunc(object.Siblings, func(version vclock.Sibling) bool {
-		return version.Time <= replicatedUpTo || !slices.Contains(unresolved, version.Dot)
+		isDeletedOrFailed := removal.lossless && version.NeededMajority()
+		return isDeletedOrFailed || version.Time <= replicatedUpTo || !slices.Contains(unresolved, version.Dot)
 	})
 	if len(object.Siblings) == 0 {
 		return nil

@@ -11,14 +11,21 @@ import (
 	"github.com/rondodb/rondo/storage"
 )
 
-// removalMetaName is the name under which the store keeps the removalRecord.
-const removalMetaName = "removal"
+// The names under which the store keeps the removalRecord.
+const (
+	removalMetaName  = "removal"
+	losslessMetaName = "removal-lossless" // exists if removalRecord.lossless is set
+)
 
 // removalRecord says that this node was removed by a ring change that did not wait for it, so it may
 // have writes that no owner has seen. The record is stored until all data from that time is handed
 // off, even if an operator adds the node again before that.
 type removalRecord struct {
 	replicated []replicatedGroup // sorted by group
+
+	// lossless means that no loss of data was accepted in this node's absence. Every write that a majority
+	// had is then known to the owners, or was deleted.
+	lossless bool
 }
 
 // replicatedGroup says that all versions of a group up to a timestamp reached a node that stayed in
@@ -75,6 +82,13 @@ func (r *Repairer) recordRemoval(old, next *ring.Layout) error {
 			record.replicated = append(record.replicated, replicatedGroup{group, r.replicatedBeforeRemoval(old, next, group)})
 		}
 	}
+	var lossless []byte
+	if old != nil && next.IsLosslessSince(old) {
+		lossless = []byte{1}
+	}
+	if err := r.config.Store.PutMeta(losslessMetaName, lossless); err != nil {
+		return fmt.Errorf("record the removal of this node: %w", err)
+	}
 	r.noRemoval.Store(false)
 	if err := r.config.Store.PutMeta(removalMetaName, wire.Marshal(nil, &record)); err != nil {
 		return fmt.Errorf("record the removal of this node: %w", err)
@@ -109,6 +123,11 @@ func (r *Repairer) loadRemoval() (*removalRecord, error) {
 	if err := wire.Unmarshal(wire.NewReader(encoded, storage.ErrCorrupt), &record); err != nil {
 		return nil, fmt.Errorf("decode the record of this node's removal: %w", err)
 	}
+	lossless, err := r.config.Store.GetMeta(losslessMetaName)
+	if err != nil {
+		return nil, err
+	}
+	record.lossless = len(lossless) > 0
 	return &record, nil
 }
 

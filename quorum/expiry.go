@@ -14,7 +14,7 @@ import (
 
 // All owners find an expired register at the same time, but only one should ask the leader to delete it. So
 // each starts at a random time, proceeds in random order, and skips what is already deleted in its own store.
-// No owner depends on another one.
+// No owner depends on another one. Expired documents take the same way while garbage collection is blocked.
 
 // queuedPerExpiry is how many queued registers add one concurrent delete, so that expiry keeps up with writes.
 const queuedPerExpiry = 256
@@ -25,7 +25,7 @@ type expiredKeys struct {
 	keys map[ring.Key]bool
 }
 
-// Expire queues a register that garbage collection has found expired or locked. It does not block. If too
+// Expire queues a register or document that garbage collection has found expired or locked. It does not block. If too
 // many are queued it does nothing, and garbage collection asks again later.
 func (l *Linearizable) Expire(key ring.Key) {
 	l.expired.mu.Lock()
@@ -80,10 +80,12 @@ func (l *Linearizable) expire(ctx context.Context, key ring.Key) {
 	}
 	switch {
 	case err != nil:
-		l.c.config.Logger.Warn("cannot read an expired linearizable key", "bucket", key.Bucket, "error", err)
+		l.c.config.Logger.Warn("cannot read an expired key", "bucket", key.Bucket, "error", err)
 	case object.IsLocked(): // that can take seconds, and must not delay the batch
 		l.Repropose(key)
 	case version.IsExpiredRegister(object, l.c.config.Now()):
 		l.repropose(ctx, key)
+	case object.IsExpiredDocument(version.Nanos(l.c.config.Now())):
+		l.c.discardExpiredDocument(ctx, key)
 	}
 }

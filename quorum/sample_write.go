@@ -16,7 +16,7 @@ func (w *write) sampleWrite() {
 	f := &w.firstRound
 	t := f.target
 	// Without a quorum in the first round, the write has waited for a new ring, as it would at any level.
-	if w.c.config.Samples == nil || t == nil || t.bucket.Linearizable || t.self < 0 || f.tally.Verdict() != tally.Won {
+	if w.c.config.Samples == nil || t == nil || t.bucket.Linearizable || w.version.DiscardsExpired || t.self < 0 || f.tally.Verdict() != tally.Won {
 		return
 	}
 	now := time.Now()

@@ -101,6 +101,12 @@ func (t *target) allReplicas() tally.Set { return tally.FirstN(len(t.replicas)) 
 // regions, these may be fewer than all owners.
 func (t *target) countedOwners() tally.Set { return t.need.Owners.Replicas }
 
+// needsDurableMajority reports whether a write succeeds only if a majority of the owners in some primary
+// region has it on disk. A majority of several regions includes one of a single region.
+func (t *target) needsDurableMajority() bool {
+	return !t.sloppy && t.need.Owners.NeedDurable >= t.countedOwners().Majority()
+}
+
 // readableReplicas returns the replicas that may serve reads, which excludes pending owners that
 // are still receiving data. Only these sync writes to disk, and get hints for the writes that they
 // miss.

@@ -44,8 +44,8 @@ func (gc *TombstoneGC) GroupsToShrink(overdueSince, cutoff uint64) (groups []rin
 
 // ShrinkExpired replaces values by expiry markers (vclock.Object.ShrinkExpired) in the objects of a group
 // whose last value has expired by cutoff, and returns how many objects it has changed. Markers spread to
-// all replicas, so the caller must be certain that cutoff has passed. Expired registers are reported to
-// Config.OnExpired instead, by every call until they are deleted.
+// all replicas, so the caller must be certain that cutoff has passed. Expired registers and documents
+// are reported to Config.OnExpired instead, by every call until they are deleted.
 //
 // After each batch, it calls throttle with the number of changed objects, and stops if that fails. Like
 // Collect, it works on a nearly full disk, and skips corrupt objects and reports them in err. Calls for
@@ -127,17 +127,17 @@ func (p *shrinkPass) shrinkEntry(dbKey []byte) (shrunk bool, err error) {
 	}
 
 	key := p.gc.groups.keyInPartition(p.state.group.Partition, bucket, name)
-	shrunk, needsLeader, err := p.gc.objects.shrinkExpired(key, p.cutoff)
-	if needsLeader && p.gc.onExpired != nil {
+	shrunk, needsDelete, err := p.gc.objects.shrinkExpired(key, p.cutoff)
+	if needsDelete && p.gc.onExpired != nil {
 		p.state.shrinkHead.lowerTo(at) // the request may be lost
 		p.gc.onExpired(key)
 	}
 	return shrunk, err
 }
 
-// shrinkExpired replaces the values of a key that have expired by cutoff with markers. needsLeader means
-// that the key is an expired register, which stays unchanged.
-func (o *Objects) shrinkExpired(key ring.Key, cutoff uint64) (shrunk, needsLeader bool, err error) {
+// shrinkExpired replaces the values of a key that have expired by cutoff with markers. needsDelete means
+// that the key is an expired register or document, which stays unchanged.
+func (o *Objects) shrinkExpired(key ring.Key, cutoff uint64) (shrunk, needsDelete bool, err error) {
 	w, err := o.beginWrite(key)
 	if err != nil {
 		return false, false, err
@@ -149,7 +149,8 @@ func (o *Objects) shrinkExpired(key ring.Key, cutoff uint64) (shrunk, needsLeade
 	}
 	result, changed := old.ShrinkExpired(cutoff)
 	if !changed {
-		return false, old.IsRegister() && old.Siblings[0].Expired(cutoff), nil
+		isExpiredRegister := old.IsRegister() && old.Siblings[0].Expired(cutoff)
+		return false, isExpiredRegister || old.IsExpiredDocument(cutoff), nil
 	}
 
 	w.skipOnChange = true                               // the expiry itself is reported

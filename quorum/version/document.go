@@ -80,6 +80,9 @@ func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vcloc
 			return vclock.Object{}, err
 		}
 	}
+	if w.DiscardsExpired && !old.IsExpiredDocument(w.Base.Now) {
+		return vclock.Object{}, request.Reject(api.CodePreconditionFailed, "the document has not expired, or is already deleted: nothing was written")
+	}
 	replaced := w.replacedContext(old)
 	if w.Context != nil && !w.EmptyContext {
 		// The read found everything that the context covers, except what was collected or lost.
@@ -128,6 +131,7 @@ func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vcloc
 	sibling := vclock.Sibling{Time: timestamp, Expiry: expiry, ContentType: vclock.TypeDocument, Value: doc.Encode()}
 	sibling.Precedence = w.precedence(old, old.Clock)
 	sibling.SetFloor(change.Floor)
+	w.markMajority(&sibling, old)
 	object, _ := old.Put(w.Actor, old.Clock, sibling)
 	if e := w.checkDocumentSize(before, doc, object); e != nil {
 		return vclock.Object{}, e
@@ -184,7 +188,7 @@ func (w *Write) currentDocument(object vclock.Object, change document.Version) (
 
 	// Another region may have extended the TTL. So expired contents are only hidden, until such a write
 	// would have been read, or would have reached this store.
-	if doc.ExpiredAt() <= w.Base.StableTimestamp {
+	if doc.ExpiredAt() <= w.Base.StableTimestamp || doc.IsDiscarded() {
 		doc.RemoveExpired(change)
 	}
 	if HasExpired(expiry, w.Base.Now) {
@@ -199,6 +203,9 @@ func (w *Write) currentDocument(object vclock.Object, change document.Version) (
 // changeDocument applies the PATCH, DELETE or PUT. replaced covers what a PUT or DELETE replaces.
 func (w *Write) changeDocument(doc *document.Document, change document.Version, replaced vclock.Clock) error {
 	switch {
+	case w.DiscardsExpired:
+		doc.Discard(change, w.Base.Now)
+		return nil
 	case w.Value.Patch:
 		return doc.Patch(change, w.Value.Bytes)
 	case change.Weak:

@@ -61,7 +61,8 @@ func (w *Write) checkStillMissing(object vclock.Object, timestampFloor uint64) e
 	for _, s := range object.HideOverruled().Siblings {
 		// The replicas that were read may already have garbage collected such a version.
 		mayBeCollected := s.Time <= timestampFloor && (s.IsDelete() || s.Expired(timestampFloor))
-		if mayBeCollected {
+		isDiscard := vclock.IsWeak(s) && s.IsDelete() // or overruled; no reader has seen it as a change
+		if mayBeCollected || isDiscard {
 			continue
 		}
 		if !seen.Contains(s.Dot) {
@@ -86,11 +87,11 @@ func (w *Write) checkStillMissing(object vclock.Object, timestampFloor uint64) e
 // precedence returns the precedence of the new version. replaced covers the stored versions that it
 // replaces.
 func (w *Write) precedence(stored vclock.Object, replaced vclock.Clock) vclock.Precedence {
-	if w.Value.RestoresIfMissing() {
+	if w.Value.RestoresIfMissing() || w.DiscardsExpired { // a discard must not overrule a restore
 		return vclock.Weak
 	}
 	keepsWeakVersion := slices.ContainsFunc(stored.Siblings, func(s vclock.Sibling) bool {
-		return vclock.IsWeak(s) && !replaced.Contains(s.Dot)
+		return vclock.IsWeak(s) && !s.IsDelete() && !replaced.Contains(s.Dot)
 	})
 	if keepsWeakVersion && w.Type != request.LastWriteWins {
 		return vclock.BesideWeak

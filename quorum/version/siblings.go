@@ -41,6 +41,7 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 	sibling := vclock.Sibling{Time: timestamp, Tombstone: w.Value.Delete}
 	sibling.Precedence = w.precedence(stored, replaced.Clock)
 	sibling.SetFloor(w.restoreFloor(replaced))
+	w.markMajority(&sibling, stored)
 	if !w.Value.Delete {
 		sibling.ContentType = w.Value.ContentType
 		sibling.Value = w.Value.Bytes
@@ -88,6 +89,7 @@ func (w *Write) addRestoredSiblings(object vclock.Object, replaced vclock.Contex
 		sibling := vclock.Sibling{Time: timestamp, Expiry: older.Expiry, ContentType: older.ContentType, Value: older.Value}
 		sibling.Precedence = w.precedence(object, replaced.Clock)
 		sibling.SetFloor(w.restoreFloor(replaced))
+		w.markMajority(&sibling, object)
 		var dot vclock.Dot
 		object, dot = object.Put(w.Actor, replaced.Clock, sibling)
 		seen = seen.With(dot, timestamp)

@@ -38,6 +38,19 @@ func (d *Document) RemoveExpired(version Version) {
 	d.expired = expiredPart{}
 }
 
+// Discard removes everything from a document that had expired at the given time, to free its space. Unlike
+// a delete, that has no effect on a concurrent version which includes the whole document and has extended
+// the TTL; see DecodeAll. Seen must not contain the new version yet.
+func (d *Document) Discard(version Version, at uint64) {
+	d.Clear(version)
+	d.expired = expiredPart{versions: d.Seen, at: at}
+}
+
+// IsDiscarded reports whether Discard was the last change.
+func (d Document) IsDiscarded() bool {
+	return d.expired.at != 0 && !d.expired.root.exists() && !d.Exists()
+}
+
 // removeCoveredExpired removes the hidden changes that a clock contains, so that what a client has
 // replaced or deleted cannot reappear.
 func (d *Document) removeCoveredExpired(version Version, covered vclock.Clock) {
@@ -59,8 +72,8 @@ func (d *Document) hide(versions vclock.Clock, at uint64) {
 // allFields returns the root field as if nothing had expired.
 func (d Document) allFields() field { return unionOf(d.root, d.expired.root) }
 
-// DecodeAll decodes concurrent versions of one key, for Join. It undoes Expire in a version if another
-// one had extended the TTL, and empties overruled versions. Its errors wrap ErrCorrupt.
+// DecodeAll decodes concurrent versions of one key, for Join. It undoes Expire and Discard in a version if
+// another one had extended the TTL, and empties overruled versions. Its errors wrap ErrCorrupt.
 func DecodeAll(versions []vclock.Sibling) ([]Document, error) {
 	decoded := make([]Document, len(versions))
 	for i := range versions {
@@ -82,8 +95,15 @@ func DecodeAll(versions []vclock.Sibling) ([]Document, error) {
 		}
 		isHidden := func(change Version) bool { return d.expired.versions.Contains(change.Dot) }
 		for j, other := range decoded {
-			if !versions[j].Expired(d.expired.at) && other.root.hasVisibleChange(isHidden) {
+			if versions[j].Expired(d.expired.at) || !other.root.hasVisibleChange(isHidden) {
+				continue
+			}
+			if !d.IsDiscarded() {
 				docs[i] = Document{Seen: d.Seen, root: d.allFields()}
+				break
+			}
+			if other.Seen.Covers(d.expired.versions) { // otherwise it may have fields that were removed
+				docs[i] = Document{}
 				break
 			}
 		}

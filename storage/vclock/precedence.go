@@ -15,7 +15,8 @@ const (
 	// Normal is the precedence of almost all writes.
 	Normal Precedence = iota
 
-	// Weak marks a version that a restore has written to a key without a value.
+	// Weak marks a version that a restore has written to a key without a value, or that discards an
+	// expired document.
 	Weak
 
 	// BesideWeak marks a write whose coordinator had a weak version, and kept it as a sibling. The two
