@@ -18,7 +18,7 @@ func TestDatabaseIsPrivate(t *testing.T) {
 	database := filepath.Join(cfg.Dir, databaseName)
 	foreign := filepath.Join(database, "notes.txt")
 	filesWithData := func() (paths []string) {
-		for _, pattern := range []string{"*.ldb", "*.log", "MANIFEST-*"} {
+		for _, pattern := range []string{"*.ldb", "*.log", "MANIFEST-*", "LOG"} {
 			found, err := filepath.Glob(filepath.Join(database, pattern))
 			require.NoError(t, err)
 			require.NotEmpty(t, found, pattern)
@@ -42,6 +42,10 @@ func TestDatabaseIsPrivate(t *testing.T) {
 	mustClose(t, s)
 	wantMode(0o700, database)
 	wantMode(0o600, filesWithData()...)
+	log, err := os.ReadFile(filepath.Join(database, "LOG"))
+	require.NoError(t, err)
+	assert.Contains(t, string(log), "memdb@flush created")
+	assert.NotContains(t, string(log), `"`, "goleveldb quotes keys")
 
 	require.NoError(t, os.WriteFile(foreign, nil, 0o644))
 	for _, path := range append(filesWithData(), database, foreign) {

@@ -254,9 +254,12 @@ func (d *Disk) SetMeta(fd storage.FileDesc) error {
 	return nil
 }
 
-// Log forwards goleveldb's log messages. It records those about dropped records and the start of a
-// flush, and reports those about corruption.
+// Log forwards goleveldb's log messages, without their keys. It records those about dropped records and the
+// start of a flush, and reports those about corruption.
 func (d *Disk) Log(message string) {
+	if hasKeyRange := strings.Contains(message, `":"`); hasKeyRange {
+		message, _, _ = strings.Cut(message, ` "`)
+	}
 	if strings.HasPrefix(message, "memdb@flush N") { // a new journal is no proof; see createJournal
 		d.mu.Lock()
 		if n := len(d.openJournals); n > 0 {

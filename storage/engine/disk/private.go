@@ -34,8 +34,12 @@ func (f *Files) createTable(fd storage.FileDesc) (storage.Writer, error) {
 func (f *Files) MakePrivate() error {
 	stored, err := f.List(storage.TypeAll)
 	err = cmp.Or(err, restrict(f.dir.Name(), privateDir))
+	names := []string{"LOG", "LOG.old"}
 	for _, fd := range stored {
-		err = cmp.Or(err, restrict(filepath.Join(f.dir.Name(), fd.String()), privateFile))
+		names = append(names, fd.String())
+	}
+	for _, name := range names {
+		err = cmp.Or(err, restrict(filepath.Join(f.dir.Name(), name), privateFile))
 	}
 	return err
 }
@@ -44,7 +48,7 @@ func (f *Files) MakePrivate() error {
 func restrict(path string, mode fs.FileMode) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // opening the database reports that
+		return nil // opening the database reports a file that it needs
 	}
 	if err != nil || info.Mode().Perm()&0o077 == 0 {
 		return err
