@@ -54,7 +54,7 @@ func TestUnconfirmedUsersKeepToBucketLevels(t *testing.T) {
 		a.ok("n3", http.MethodGet, "kv/cache/k", "", shop...)
 		a.ok("n3", http.MethodGet, "kv/cache/k?consistency=one", "", shop...)
 		a.ok("n3", http.MethodPost, "kv/cache?consistency=one", `[{"get":"k"}]`, shop...)
-		a.ok("n3", http.MethodPut, "kv/log/k?consistency=one", "1", shop...)
+		a.ok("n3", http.MethodPut, "kv/log/k?consistency=one&dw=1", "1", shop...)
 		a.ok("n3", http.MethodGet, "kv/b/k?r=1", "", admin...)
 
 		a.do("heal", "reconnected", "wait 5s", "split n1 n2 / n3", "wait 10s")
@@ -69,5 +69,16 @@ func TestRestartWithMajorityRefusesNoLevel(t *testing.T) {
 		a.do("drain n3", "pause n2 for 1m", "start n3")
 		<-a.s.hosts[2].running().Formed()
 		a.ok("n3", http.MethodPut, "kv/b/k?w=1", "1", shop...)
+	})
+}
+
+func TestUnconfirmedUsersDoNotStayInTheirRegion(t *testing.T) {
+	withAPI(t, []string{"secret", "regions eu=2 us=1"}, func(t *testing.T, a *apiTest) {
+		shop := a.addWriter("shop")
+		a.createBucket("b", `{"r":"quorum","w":"quorum"}`)
+		a.createBucket("near", `{"r":"local","w":"local"}`)
+		a.do("drain n3", "cut-region us", "start n3", "wait 15s")
+		assert.Contains(t, a.call("n3", http.MethodPut, "kv/b/k?w=local", "1", shop...).Detail, "has not confirmed its users")
+		a.ok("n3", http.MethodPut, "kv/near/k?w=local", "1", shop...)
 	})
 }

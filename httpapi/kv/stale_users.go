@@ -38,7 +38,8 @@ func (h *Handlers) checkUserMayLower(c *call.Call, requested consistencyLevels) 
 		asksFewerRegions := len(layout.Regions()) > 1 && regionalReach(level) < regionalReach(ownLevel)
 		return asksFewerRegions || level.RequiredReplicas(n) < ownLevel.RequiredReplicas(n)
 	}
-	lowersLevel := isLower(requested.r, own.R) || isLower(requested.w, own.W) || isLower(requested.dw, own.DW)
+	lowersDW := isLower(requested.dw, own.DW) && isLower(requested.dw, own.W) // the bucket's dw is at most its w
+	lowersLevel := isLower(requested.r, own.R) || isLower(requested.w, own.W) || lowersDW
 	addsFallbacks := requested.sloppy == quorum.Yes && !own.Sloppy
 	if !lowersLevel && !addsFallbacks || c.AwaitBriefly(h.config.UsersConfirmed) {
 		return nil
