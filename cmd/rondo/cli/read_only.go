@@ -26,13 +26,12 @@ const readOnlyOnHelp = `Make all nodes reject client writes, with the given reas
 affected.
 
 When the command returns, no reachable node acknowledges any more writes, not
-even those already in progress. If the command could not reach some nodes,
-it lists them and exits with 4.`
+even those already in progress. The command lists the nodes that it could not
+reach.`
 
 const readOnlyOnExamples = `  rondo read-only on --reason 'maintenance until 10:00 UTC'`
 
-const readOnlyOffHelp = `Make all nodes accept client writes again. If the command could not reach some
-nodes, it lists them and exits with 4.`
+const readOnlyOffHelp = `Make all nodes accept client writes again.`
 
 const readOnlyOffExamples = `  rondo read-only off`
 
@@ -95,13 +94,8 @@ func setReadOnly(ctx context.Context, s *shell.Session, c *client.Client, reason
 	if err != nil {
 		return err
 	}
-	if err := s.PrintResult(state, readOnlyText(state.Reason)); err != nil {
-		return err
-	}
-	if len(state.Unreachable) > 0 {
-		return shell.IncompleteError(shell.AndList(state.Unreachable) + " did not respond, and will apply the change after reconnecting")
-	}
-	return nil
+	warnUnreachable(s, state.Unreachable)
+	return s.PrintResult(state, readOnlyText(state.Reason))
 }
 
 // readOnlyText describes the read-only mode, which is off if reason is empty.

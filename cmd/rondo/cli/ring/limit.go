@@ -16,8 +16,7 @@ import (
 )
 
 const ringLimitHelp = `Limit how many bytes per second each node receives during ring changes. The
-limit takes effect immediately and persists across restarts. The exit code is 4
-if some nodes have not received it yet.
+limit takes effect immediately and persists across restarts.
 
 See docs/operations/scaling.md#throttle-rebalancing.`
 
@@ -46,7 +45,7 @@ func newLimitCommand(s *shell.Session) *cobra.Command {
 		if err := s.PrintResult(result, transferLimitText(result)); err != nil {
 			return err
 		}
-		if len(result.Nodes) == 0 || len(result.Failed) > 0 {
+		if len(result.Nodes) == 0 {
 			return shell.SilentExitError(shell.ExitUnavailable)
 		}
 		return nil
