@@ -9,7 +9,9 @@ type Advice struct {
 	Buckets []BucketAdvice `json:"buckets"`
 	// MoreBuckets counts the further buckets that have samples, and that the user may see.
 	MoreBuckets int `json:"more_buckets,omitempty"`
-	// Unreachable maps the nodes that did not respond to the reason. Their samples are missing.
+	// Partial means that some nodes did not respond, so their samples are missing.
+	Partial bool `json:"partial,omitempty"`
+	// Unreachable maps those nodes to the reason, if the user may observe the cluster.
 	Unreachable map[string]string `json:"unreachable,omitempty"`
 	// Notes says in sentences what is missing from the samples.
 	Notes []string `json:"notes,omitempty"`

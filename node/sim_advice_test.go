@@ -359,6 +359,7 @@ func TestAdviceReportsWhatIsMissing(t *testing.T) {
 		a.ok("n1", http.MethodPut, "kv/b/k", "2")
 		var advice api.Advice
 		a.getJSON("n1", "advice", &advice)
+		assert.True(t, advice.Partial, "while n3 is down")
 		assert.NotEmpty(t, advice.Unreachable["n3"], "while n3 is down")
 		require.Len(t, advice.Notes, 1, "while n3 is down")
 		assert.Contains(t, advice.Notes[0], "n3", "while n3 is down")

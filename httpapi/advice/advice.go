@@ -121,6 +121,7 @@ func (s *Service) busiestFirst(requests map[string]uint64, isVisible func(name s
 // describeGaps says which samples are missing. Only an observer of the cluster learns the details.
 func describeGaps(advice *api.Advice, g *gatherer, isObserver bool) {
 	if len(g.unreachable) > 0 {
+		advice.Partial = true
 		nodes := humanize.Plural(len(g.unreachable), "node")
 		if isObserver {
 			nodes = humanize.AndList(slices.Sorted(maps.Keys(g.unreachable)))

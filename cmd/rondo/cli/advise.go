@@ -81,6 +81,9 @@ func printAdvice(s *shell.Session, advice *api.Advice, text string) error {
 	if len(advice.Unreachable) > 0 {
 		return shell.IncompleteError("it lacks the samples of " + shell.Plural(len(advice.Unreachable), "node"))
 	}
+	if advice.Partial {
+		return shell.IncompleteError("it lacks the samples of some nodes")
+	}
 	if advice.MoreBuckets > 0 && !s.IsInteractive() {
 		err := fmt.Errorf("the result lacks %s with fewer requests", shell.Plural(advice.MoreBuckets, "bucket"))
 		return shell.ErrorWithExitCode(shell.ExitFailure, err, "run rondo advise BUCKET for each bucket")

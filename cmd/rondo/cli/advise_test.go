@@ -29,8 +29,9 @@ func TestAdvise(t *testing.T) {
 		t.Helper()
 		deadline := time.Now().Add(time.Minute)
 		for {
-			text := run(append([]string{"advise"}, args...)...)
+			text, stderr, code := rondo(t, f, "", append([]string{"advise"}, args...)...)
 			if !strings.Contains(text, "are missing: no response") {
+				require.Equal(t, shell.ExitOK, code, "%v: %s", args, stderr)
 				return text
 			}
 			if time.Now().After(deadline) {

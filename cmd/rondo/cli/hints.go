@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -40,7 +41,20 @@ const hintsResumeHelp = `Resume hint delivery on one node, or on every node with
 const hintsResumeExamples = `  rondo hints resume --all`
 
 func newHintsCommand(s *shell.Session) *cobra.Command {
-	listHints := shell.QueryAction(s, admin.Hints, hintsText)
+	listHints := func(cmd *cobra.Command, args []string) error {
+		var incomplete error
+		format := func(responses []shell.NodeResponse[*api.Hints]) string {
+			for _, node := range responses {
+				if node.Err == nil && !node.Response.Known {
+					err := fmt.Errorf("the result is incomplete: %s is still counting its hints", shell.Quote(node.Name))
+					incomplete = shell.ErrorWithExitCode(shell.ExitUnavailable, err, "run the command again in a moment")
+				}
+			}
+			return hintsText(responses)
+		}
+		err := shell.QueryAction(s, admin.Hints, format)(cmd, args)
+		return cmp.Or(err, incomplete)
+	}
 	setPaused := func(paused bool) shell.Action {
 		request := func(ctx context.Context, c *client.Client) (*api.Hints, error) {
 			return admin.PauseHints(ctx, c, paused)

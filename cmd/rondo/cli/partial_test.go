@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -70,6 +72,9 @@ func TestPartialResultsFail(t *testing.T) {
 		{"events -o json", "/v1/events", `{"unreachable":{"n3":"down"}}`, shell.ExitUnavailable, "lacks the events of n3"},
 		{"buckets", "/v1/buckets", `{"partial":true}`, shell.ExitUnavailable, "buckets may be missing"},
 		{"advise", "/v1/advice", `{"unreachable":{"n3":"down"}}`, shell.ExitUnavailable, "lacks the samples of 1 node"},
+		{"advise", "/v1/advice", `{"partial":true}`, shell.ExitUnavailable, "lacks the samples of some nodes"},
+		{"hints -o json", "/v1/hints", `{"known":false}`, shell.ExitUnavailable, "still counting"},
+		{"hints list", "/v1/hints", `{"known":true}`, shell.ExitOK, ""},
 		{"advise -o json", "/v1/advice", `{"more_buckets":2}`, shell.ExitFailure, "lacks 2 buckets"},
 		{"status -o json", "/v1/node", `not JSON`, exitDegraded, "the status is incomplete"},
 		{"status", "/v1/cluster/read-only", `not JSON`, exitDegraded, "the status is incomplete"},
@@ -87,6 +92,25 @@ func TestPartialResultsFail(t *testing.T) {
 		assert.Equal(t, test.want, code, test.command)
 		assert.Contains(t, stderr, test.says, test.command)
 	}
+}
+
+func TestInterruptedBenchFails(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	f := newFake(t)
+	var writes atomic.Int32
+	f.answer = func(r *http.Request, _ string) (int, string) {
+		if r.Method == http.MethodPut && writes.Add(1) == 20 {
+			interrupt()
+		}
+		return 0, ""
+	}
+	var stdout, stderr strings.Builder
+	s := &shell.Session{Stdout: &stdout, Stderr: &stderr, Env: f.env}
+	code := s.Run(ctx, newRootCommand(s), split("bench --mix 0 --connections 1 --warmup 0 --duration 1m"))
+	assert.Equal(t, shell.ExitFailure, code)
+	assert.NotEmpty(t, stdout.String(), "the results so far")
+	assert.Contains(t, stderr.String(), "interrupted")
 }
 
 type fullDisk struct{}

@@ -9,7 +9,8 @@ import (
 )
 
 const tombstonesHelp = `Show the tombstones and expired values that await garbage collection on one
-node, or on every node with --all.
+node, or on every node with --all. Counting stops at 64 in each replica group;
+the number is then marked "at least".
 
 See docs/operations/repair.md#tombstones-are-not-collected.`
 
