@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from ._errors import InvalidArgumentError
 from ._model import UNSET, Duration, Entry, Key, Receipt, Unset, Version, WriteResult, is_json
-from ._numbers import may_be_rounded
+from ._numbers import StoredFloat, may_be_rounded
 
 Document = dict[str, Any]
 
@@ -170,6 +170,8 @@ def encode_query(query: dict[str, Any]) -> str:
         if values is None:
             continue
         for value in values if isinstance(values, tuple) else (values,):
+            if isinstance(value, StoredFloat):  # an index compares all digits
+                value = value.text
             data = key_bytes(value) if isinstance(value, (str, bytes)) else encode_json(value)
             parts.append(f"{name}={quote(data, safe='')}")
     return "&".join(parts)

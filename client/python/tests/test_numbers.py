@@ -57,6 +57,12 @@ class NumbersTest(ScriptedTest):
         self.script(respond(entry("[1.10,0.30000000000000004,1.5000000000000000000,1E100]")))
         self.assertEqual({type(number) for number in self.db.get("b", "k").value}, {float})
 
+    def test_find_keeps_digits(self) -> None:
+        self.script(respond(entry(A)), ok(keys=[], receipt={}))
+        number = self.db.get("b", "k").value
+        list(self.db.find("b", "n", number))
+        self.assertEqual(self.fake.requests[-1].url.params["is"], A)
+
     def test_transaction_keeps_digits(self) -> None:
         self.script(respond(f'{{"results":[{entry(f"[1.10,{A}]")}]}}'), ok(results=[{}, {}]))
         self.db.transact([("b", "k")], lambda txn: txn.put("b", "to", txn.get("b", "k").value))

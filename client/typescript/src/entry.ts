@@ -2,7 +2,7 @@
 
 import { decodeUtf8, fromBase64, keyText, targetOf } from "./encoding.js";
 import { InexactNumberError, type RondoError, SiblingsError } from "./errors.js";
-import { findInexactInteger, type StoredNumbers } from "./numbers.js";
+import { findInexactInteger, keepLongDecimals, LONG_NUMBER, type StoredNumbers } from "./numbers.js";
 import { isJson, isText } from "./values.js";
 
 /**
@@ -107,11 +107,11 @@ export class Version<T = unknown> {
       this.value = source.numbers.read(targetOf(bucket, key), this.#source(), wire.value) as T;
       return;
     }
-    if (source.hasLongNumber && this.#source && isJson(this.contentType)) {
-      this.#inexactInteger = findInexactInteger(this.#source());
-    }
-    const inexact = this.#inexactInteger;
+    const json = source.hasLongNumber && isJson(this.contentType) ? this.#source?.() : undefined;
+    const inexact = json && findInexactInteger(json);
+    this.#inexactInteger = inexact;
     if (inexact) refuseValue(this, () => new InexactNumberError(inexact));
+    else if (json) this.value = keepLongDecimals(json, wire.value) as T;
     else this.value = (wire.value === undefined ? this.#decodeData() : wire.value) as T;
   }
 
@@ -227,7 +227,7 @@ export class Source {
 
   constructor(text: string) {
     this.#text = text;
-    this.hasLongNumber = /[:,[]\s*-?\d{16}/.test(text);
+    this.hasLongNumber = LONG_NUMBER.test(text);
   }
 
   /** Returns a getter for the next "value" field. Versions must be created in the order of the response. */

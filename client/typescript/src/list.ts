@@ -1,6 +1,7 @@
 import { checkBucket, escapeKey, prefixQuery } from "./encoding.js";
 import { decodeKey, Entry, type Key, type Receipt, type WireEntry, type WireKey } from "./entry.js";
 import { invalidArgument } from "./errors.js";
+import { StoredNumber } from "./numbers.js";
 import { type CountOptions, type IndexValue, queryOf, type ReadOptions } from "./options.js";
 import type { Reply, Transport } from "./transport.js";
 
@@ -108,7 +109,8 @@ export function rangeQuery(options: CountOptions & { reverse?: boolean }): strin
   return query;
 }
 
-function parameter(name: string, value: Key | IndexValue | undefined): string {
+function parameter(name: string, value: Key | IndexValue | StoredNumber | undefined): string {
+  if (value instanceof StoredNumber) return parameter(name, value.text); // an index compares all digits
   if (value instanceof Uint8Array) return `&${name}=${escapeKey(value)}`;
   // An unset variable must not turn a query for one key into one for all.
   if (value === undefined || typeof value === "object") {

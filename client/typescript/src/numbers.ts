@@ -1,9 +1,15 @@
-// How update and transact keep the digits of the numbers that they read and write back.
+// How numbers keep their digits when they are read and written back, mainly by update and transact.
 //
 // What a `number` cannot hold is given to the application as an object or a bigint, so it stays exact
 // wherever it is moved. Other numbers get their spelling back, such as 1.10, by their place and value.
 
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/**
+ * Matches a number with 16 digits before its point, 18 in all, or 3 in its exponent. A double is printed
+ * with at most 17 digits, so plain reads of ordinary doubles stay fast, and return a `number`.
+ */
+export const LONG_NUMBER = /(?:^|[:,[])\s*-?(?:\d{16}|0\.0*[1-9]\d{17}|[1-9][\d.]{18}|[\d.]+[eE][-+]?\d{3})/;
 
 /** A computed number does not have this many digits in common with a stored one by chance. */
 const DISTINCTIVE_DIGITS = 15;
@@ -45,6 +51,32 @@ export function findInexactInteger(json: string): string | undefined {
   return numbersIn(json).find((text) => isUnsafeInteger(text) && String(Number(text)) !== text);
 }
 
+/** Parses valid JSON, with the index of its text in place of each number. */
+function parseWithIndexes(json: string): [value: unknown, texts: string[]] {
+  const texts: string[] = [];
+  return [JSON.parse(json.replace(TOKEN, (token) => (token[0] === '"' ? token : String(texts.push(token) - 1)))), texts];
+}
+
+/** Returns the value of valid JSON, with a StoredNumber for each long decimal. `parsed` is the result of JSON.parse. */
+export function keepLongDecimals(json: string, parsed: unknown): unknown {
+  const isKept = (text: string): boolean => LONG_NUMBER.test(text) && isRounded(text);
+  if (!numbersIn(json).some(isKept)) return parsed;
+
+  // Without recursion, so that one deeply nested value cannot make a whole listing unreadable.
+  const [value, texts] = parseWithIndexes(json);
+  const root = { value };
+  const containers: Record<string, unknown>[] = [root];
+  for (const container of containers) {
+    for (const [name, field] of Object.entries(container)) {
+      if (typeof field === "number") {
+        const text = texts[field]!;
+        container[name] = isKept(text) ? new StoredNumber(text) : Number(text);
+      } else if (typeof field === "object" && field !== null) containers.push(field as Record<string, unknown>);
+    }
+  }
+  return root.value;
+}
+
 /** Holds the numbers of all values that one attempt of an update or a transaction has read. */
 export class StoredNumbers {
   /** The texts of the numbers, by the keys of lookupKeys. */
@@ -62,15 +94,14 @@ export class StoredNumbers {
   }
 
   #parse(target: string, json: string): unknown {
-    const texts: string[] = [];
-    const withIndexes = json.replace(TOKEN, (token) => (token[0] === '"' ? token : String(texts.push(token) - 1)));
+    const [value, texts] = parseWithIndexes(json);
     const restore = (node: unknown, path: string): unknown => {
       if (typeof node === "number") return this.#readNumber(target, path, texts[node]!);
       if (typeof node !== "object" || node === null) return node;
       if (Array.isArray(node)) return node.map((element, i) => restore(element, `${path}[${i}]`));
       return Object.fromEntries(Object.entries(node).map(([name, field]) => [name, restore(field, `${path}.${JSON.stringify(name)}`)]));
     };
-    return restore(JSON.parse(withIndexes), "");
+    return restore(value, "");
   }
 
   #readNumber(target: string, path: string, text: string): number | bigint | StoredNumber {

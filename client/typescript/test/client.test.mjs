@@ -685,6 +685,25 @@ virtual("an update keeps the digits of numbers", async () => {
   }
 });
 
+virtual("get and put keep the digits of long decimals", async () => {
+  for (const number of ["1.234567890123456789", "-123456789.123456789", "0.000123456789012345678", "9007199254740993.0", "1e-400", "1E+400"]) {
+    for (const stored of [number, `{"__proto__":[${number},2.5],"s":"1e-400","n":${number}}`]) {
+      const { db, requests } = scripted([() => new Response(storedJson(stored)), ok]);
+      await db.put("b", "k", (await db.get("b", "k")).value);
+      assert.equal(requests[1].body, stored);
+    }
+  }
+  const read = async (stored) => (await scripted([() => new Response(storedJson(stored))]).db.get("b", "k")).value;
+  assert.deepEqual((await read("[1e-400,0.10000000000000001,1.5000000000000000000,1e100]")).slice(1), [0.1, 1.5, 1e100]);
+  assert.equal((await read(`${"[".repeat(9000)}1e-400${"]".repeat(9000)}`)).length, 1);
+});
+
+virtual("find keeps the digits of a stored decimal", async () => {
+  const { db, requests } = scripted([() => new Response(storedJson("1.234567890123456789")), json({ keys: [] })]);
+  await db.find("b", "n", { is: (await db.get("b", "k")).value }).next();
+  assert.equal(requests[1].url.searchParams.get("is"), "1.234567890123456789");
+});
+
 virtual("an update fails rather than change a number", async () => {
   for (const stored of ["[1e-400]", "[1e400]", "[1.234567890123456789,1.234567890123456788]"]) {
     await assert.rejects(rewritten([stored], ({ value }) => structuredClone(value)), InvalidArgumentError);
