@@ -5,6 +5,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // n1 extends documents during a network partition. For n2 they expire, and are written again.
@@ -67,6 +71,32 @@ func TestMajorityOfRegionsDoesNotEmptyADocument(t *testing.T) {
 		a.ok("n2", "PATCH", "kv/b/k?ttl=24h", addOneBody)
 		a.do("heal", "reconnected", "wait 30s")
 		a.wantValue("n1", "kv/b/k?r=all", `{"n":1,"user":"alice"}`)
+	})
+}
+
+// However many counters are removed, they stay while a region is cut off, and go when it is back.
+func TestManyRemovedCountersLoseNoAddition(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"regions eu=1 us=1"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", localMergeSettings)
+		a.ok("n2", "PATCH", "kv/b/k?w=each", addOneBody)
+		a.do("cut-region eu", "wait 10s")
+		a.ok("n2", "PATCH", "kv/b/k", `{"n":{"$add":5}}`)
+		a.ok("n1", "PATCH", "kv/b/k", `{"n":null}`)
+		var counters []string
+		for i := range 34_000 {
+			counters = append(counters, fmt.Sprintf(`"%x":{"$add":1}`, i))
+		}
+		for _, field := range []string{"a", "b", "c"} {
+			a.ok("n1", "PATCH", "kv/b/k", fmt.Sprintf(`{%q:{%s}}`, field, strings.Join(counters, ",")))
+			a.ok("n1", "PATCH", "kv/b/k", fmt.Sprintf(`{%q:null}`, field))
+		}
+		a.ok("n1", "PATCH", "kv/b/k", `{}`)
+		a.do("heal", "slow-region us 200ms", "reconnected", "wait 30s")
+		a.wantValue("n1", "kv/b/k?r=all", `{"n":5}`)
+
+		a.ok("n1", "PATCH", "kv/b/k", `{}`)
+		assert.Less(t, a.storedSize("n1", "k"), 1000)
 	})
 }
 

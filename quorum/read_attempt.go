@@ -267,7 +267,7 @@ func (a *readAttempt) awaitOneMoreObject(ctx context.Context) bool {
 
 // awaitEveryOwner waits up to everyOwnerTimeout for the owners beyond the quorum.
 func (a *readAttempt) awaitEveryOwner(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, everyOwnerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, everyOwnerTimeout+a.options.extraWait)
 	defer cancel()
 	for a.awaitOneMoreObject(ctx) {
 	}

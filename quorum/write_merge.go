@@ -21,6 +21,10 @@ const (
 	// every owner whether they can be dropped.
 	forgetCountersAfter = 16
 
+	// From awaitOwnersAfter removed counters, it waits distantOwnerTimeout longer for them, in all regions.
+	awaitOwnersAfter    = 100_000
+	distantOwnerTimeout = time.Second
+
 	// A write to an expired document asks all regions whether its hidden contents can be removed, once
 	// it has expired this often, or has expired repeatedly and takes this many bytes.
 	confirmExpiryAfter = 16
@@ -53,9 +57,6 @@ func (mergeProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *re
 		return WriteResult{}, e
 	}
 	w.version.Base = base
-	if n := version.LargestRemovedCounterCount(base.Object); n > version.MaxRemovedCounters && base.OwnerClocks == nil {
-		w.c.config.Logger.Warn("dropping the removed counters of a document without a response from every replica; increments that only an absent replica has applied are lost", "bucket", w.key.Bucket, "counters", n)
-	}
 
 	ack, e := w.updateAndReplicate(ctx, &w.firstRound, w.createVersion)
 	if e != nil {
@@ -129,7 +130,11 @@ func (w *write) readBase(ctx context.Context) (version.ReadBase, *request.Error)
 		return w.readExpiredDocument(ctx, options, current.Object)
 	}
 	if w.c.shouldPruneRemovedCounters(w.target, &w.options, current.Object) {
-		ctx, cancel := context.WithTimeout(ctx, 2*everyOwnerTimeout)
+		if version.LargestRemovedCounterCount(current.Object) >= awaitOwnersAfter {
+			options.R = request.EachQuorum
+			options.extraWait = distantOwnerTimeout
+		}
+		ctx, cancel := context.WithTimeout(ctx, 2*everyOwnerTimeout+options.extraWait)
 		defer cancel()
 		if fromAll, e := w.read(ctx, options); e == nil {
 			return w.c.newDocumentBase(w.key, fromAll), nil
@@ -206,12 +211,13 @@ func (c *Coordinator) isExpiredByAnyClock(current ReadResult) bool {
 }
 
 // shouldPruneRemovedCounters reports whether a document has many removed counters, and all owners are
-// likely to respond. A local write never asks them, because it must not wait for other regions.
+// likely to respond. A local write must not wait for other regions, so it asks only from awaitOwnersAfter.
 func (c *Coordinator) shouldPruneRemovedCounters(t *target, options *WriteOptions, object vclock.Object) bool {
 	if !object.IsDocument() || version.LargestRemovedCounterCount(object) < forgetCountersAfter {
 		return false
 	}
-	return t.majorityLevel(options) != request.LocalQuorum && c.allOwnersResponsive(t)
+	isOverdue := version.LargestRemovedCounterCount(object) >= awaitOwnersAfter
+	return isOverdue || t.majorityLevel(options) != request.LocalQuorum && c.allOwnersResponsive(t)
 }
 
 // allOwnersResponsive reports whether the ring is stable, and every owner is expected to respond to

@@ -15,9 +15,6 @@ import (
 // coordinator knew about the key. Replicas, hints and repair treat it like any other value. Readers
 // see the join of all siblings.
 
-// MaxRemovedCounters is how many removed counters a document retains for an owner that is down.
-const MaxRemovedCounters = 100_000
-
 // ReadBase is what the coordinator read from the replicas before a write in a merge bucket. In
 // other buckets, the restore of a missing key may have one too.
 type ReadBase struct {
@@ -170,12 +167,7 @@ func (w *Write) currentDocument(object vclock.Object, change document.Version) (
 		return doc, 0, err
 	}
 
-	switch {
-	case LargestRemovedCounterCount(object) > MaxRemovedCounters:
-		// An owner has been down for a long time. Its increments of these counters will be lost,
-		// which is better than a key that cannot be written.
-		doc.PruneRemovedSums(func(vclock.Dot) bool { return true })
-	case w.Base.OwnerClocks != nil:
+	if w.Base.OwnerClocks != nil {
 		doc.PruneRemovedSums(w.Base.seenByAllOwners)
 	}
 
@@ -246,7 +238,7 @@ func (w *Write) newDocumentExpiry(now time.Time, exists bool) uint64 {
 func (w *Write) checkDocumentSize(before, after document.Document, object vclock.Object) *request.Error {
 	size := vclock.EncodedSize(object)
 	if size > MaxObjectSize && after.Exists() {
-		return request.Reject(api.CodeTooLarge, "the document would take more than 64 MiB with its metadata: replace it with PUT, or delete it")
+		return request.Reject(api.CodeTooLarge, "the document would take more than 64 MiB with its metadata: replace it with PUT, or delete it; its removed counters are dropped only while all its replicas are up")
 	}
 	// JSON takes at most six bytes for each stored byte, so most documents need not be rendered.
 	if 6*size <= w.MaxValue || w.Value.Restore != nil {
