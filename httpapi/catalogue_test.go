@@ -335,6 +335,24 @@ func TestFramingIsNotConfused(t *testing.T) {
 	}
 }
 
+// A proxy that goes by the length would take what follows the chunks for a part of the body.
+func TestChunksWithALengthEndTheConnection(t *testing.T) {
+	url, _ := serve(t, newReplica(t), nil)
+	const next = "GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+	for header, responses := range map[string]int{"Content-Type: text/plain": 2, "content-LENGTH: 70": 1} {
+		conn, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
+		require.NoError(t, err)
+		defer conn.Close()
+		require.NoError(t, conn.SetDeadline(time.Now().Add(10*time.Second)))
+		_, err = io.WriteString(conn, "PUT /v1/kv/b/k HTTP/1.1\r\nHost: x\r\n"+header+
+			"\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nv\r\n0\r\n\r\n"+next)
+		require.NoError(t, err)
+		received, err := io.ReadAll(conn)
+		require.NoError(t, err)
+		assert.Equal(t, responses, strings.Count(string(received), "HTTP/1.1 200 "), header)
+	}
+}
+
 // F45: unusual but valid HTTP, each case with its exact response.
 func TestOddRequests(t *testing.T) {
 	url, _ := serve(t, newReplica(t), nil)

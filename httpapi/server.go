@@ -193,7 +193,10 @@ func (s *Server) initHandlers(stopping context.Context) {
 func (s *Server) newHTTPServer(ctx context.Context) *http.Server {
 	return &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			connectionOf(r).BeginRequest(r.ContentLength)
+			if connectionOf(r).BeginRequest(r.ContentLength) {
+				r.Close = true
+				w.Header().Set("Connection", "close")
+			}
 			s.ServeHTTP(w, r)
 		}),
 		DisableGeneralOptionsHandler: true,

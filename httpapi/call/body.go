@@ -157,7 +157,9 @@ func (c *Call) discardBody(body io.Reader) {
 // markBodyRead records that the body was read to its end, so that the connection can be kept alive.
 func (c *Call) markBodyRead() {
 	c.bodyUnread = false
-	delete(c.Response.Header(), "Connection")
+	if !c.Request.Close {
+		delete(c.Response.Header(), "Connection")
+	}
 }
 
 // setReadDeadline limits how long the client may take to send the body.

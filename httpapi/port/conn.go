@@ -59,13 +59,15 @@ type Conn struct {
 }
 
 // BeginRequest must be called when net/http passes a request to its handler. contentLength is negative
-// if the body is chunked.
-func (c *Conn) BeginRequest(contentLength int64) {
+// if the body is chunked. mustClose is true if the request also states a length: a proxy may then disagree about
+// where the next request begins (RFC 9112, section 6.1).
+func (c *Conn) BeginRequest(contentLength int64) (mustClose bool) {
 	c.inHandler.Store(true)
 	c.request.bodyRemaining = contentLength
 	if contentLength < 0 {
 		c.port.headers.charge(c, c.request.headerCost+chunkedCost)
 	}
+	return contentLength < 0 && c.request.mayHaveLength
 }
 
 // TrustHeaders stops counting what the client has sent so far against Config.HeaderMemory.

@@ -32,6 +32,7 @@ type requestProgress struct {
 	headerLines   int
 	headerCost    int64 // estimated bytes of memory
 	bodyRemaining int64 // bytes; negative if the body is chunked
+	mayHaveLength bool  // a header line began like Content-Length
 	rejected      bool  // an error response was sent without a handler
 }
 
@@ -64,6 +65,7 @@ func isDisconnectProbe(buf []byte) bool { return cap(buf) == 1 }
 // readHeaders reads a part of the headers, and enforces their limits.
 func (c *Conn) readHeaders(buf []byte) (int, error) {
 	n, err := c.readToEmptyLine(buf)
+	c.request.mayHaveLength = c.request.mayHaveLength || mayNameLength(buf[:n])
 	lines := bytes.Count(buf[:n], []byte("\n"))
 	c.request.headerLines += lines
 	if c.request.headerLines > MaxHeaderLines {
@@ -77,6 +79,19 @@ func (c *Conn) readHeaders(buf []byte) (int, error) {
 		c.port.headers.charge(c, c.request.headerCost)
 	}
 	return n, err
+}
+
+// mayNameLength reports whether a line of data is a Content-Length header, or may become one with the next
+// read. net/http removes that header from a chunked request.
+func mayNameLength(data []byte) bool {
+	const name = "content-length"
+	for line := range bytes.Lines(data) {
+		n := min(len(line), len(name))
+		if bytes.EqualFold(line[:n], []byte(name)[:n]) {
+			return true
+		}
+	}
+	return false
 }
 
 // readToEmptyLine reads no further than the next empty line, and keeps the rest in c.readAhead.
