@@ -44,17 +44,11 @@ type startCheck struct {
 	stamps  *stampExchange
 	layouts *layoutManager
 	done    chan struct{} // closed by run
-
-	confirmed atomic.Bool // see HasConfirmedLayout
 }
 
 // StartChecked returns a channel that is closed once this node has the newest layout of the members that
 // respond, or at most ten seconds after it has any layout. It must not serve clients before that.
 func (m *Membership) StartChecked() <-chan struct{} { return m.start.done }
-
-// HasConfirmedLayout reports whether this node has caught up with the layouts of a majority of the members,
-// itself included, since it started. Unlike StartChecked, it has no timeout. It never blocks.
-func (m *Membership) HasConfirmedLayout() bool { return m.start.confirmed.Load() }
 
 // AwaitEpochCheck reports whether this node has finished asking other nodes for a forced
 // failover. If it has not, AwaitEpochCheck first waits for up to a second, or until ctx ends.
@@ -127,22 +121,6 @@ func (c *startCheck) run() {
 		}
 	}
 	close(c.done)
-	c.loops.Go(c.awaitConfirmation)
-}
-
-// awaitConfirmation sets confirmed. The check may have ended before any other member responded.
-func (c *startCheck) awaitConfirmation() {
-	for {
-		members := c.countOtherMembers()
-		hasHeard := members.stamped+1 > (members.total+1)/2
-		if hasHeard && c.hasNewestLayout() {
-			c.confirmed.Store(true)
-			return
-		}
-		if pacing.Sleep(c.ctx, startCheckRetry) != nil {
-			return
-		}
-	}
 }
 
 func (c *startCheck) hasNewestLayout() bool { return len(c.layouts.nodesWithNewerLayout()) == 0 }

@@ -27,9 +27,9 @@ func (a apiAgreement) ChangePart(ctx context.Context, number ring.Part, change f
 	})
 }
 
-// confirmUsers closes usersConfirmed once a majority of the voters has no newer layout than this node, which
-// may have missed a revocation while it was down.
-func (in *instance) confirmUsers(ctx context.Context) {
+// confirmLayout closes layoutConfirmed once a majority of the voters has no newer layout than this node, which
+// may have missed a revocation or a change of bucket settings while it was down.
+func (in *instance) confirmLayout(ctx context.Context) {
 	select {
 	case <-in.formed:
 	case <-ctx.Done():
@@ -42,7 +42,7 @@ func (in *instance) confirmUsers(ctx context.Context) {
 		attempt, cancel := context.WithTimeout(ctx, timeouts.Next())
 		if in.topology.IsNewest(attempt, in.Layout()) {
 			cancel()
-			close(in.usersConfirmed)
+			close(in.layoutConfirmed)
 			return
 		}
 		<-attempt.Done()
