@@ -71,3 +71,20 @@ func TestSecuredNodeDoesNotStartOpen(t *testing.T) {
 		})
 	}
 }
+
+func TestBlankedProvisioningFileStopsTheStart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	files := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(files, "shop"), []byte(provisionedPassword("shop")), 0o600))
+	runWith := func(text string) error {
+		file := filepath.Join(files, "provision.yaml")
+		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+		return runOnce(t, dir, Config{ProvisionFile: file})
+	}
+
+	require.NoError(t, runWith("users: {shop: {password_file: shop, grants: [read a]}}"))
+	require.ErrorContains(t, runWith("\n"), `write "users: {}"`)
+	require.NoError(t, runWith("users: {}"))
+	require.NoError(t, runWith(""))
+}

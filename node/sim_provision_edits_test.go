@@ -145,6 +145,24 @@ func TestFileTakesOnlyItsOwnGrants(t *testing.T) {
 	})
 }
 
+func TestFileNeverRemovesUserOfTheAPI(t *testing.T) {
+	withProvisioning(t, "", func(_ *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPost, "users/shop", `{"grants":["read z"]}`)
+		a.rollOut(leakedProvisioning)
+		a.rollOut(revisedProvisioning)
+		a.rollOut("users:")
+		a.wantLogins("second: shop [read z]")
+	})
+}
+
+func TestDeletingTheLastGrantRevokesIt(t *testing.T) {
+	withProvisioning(t, leakedProvisioning, func(_ *testing.T, a *apiTest) {
+		a.rollOut("users:\n  shop: {password_file: shop, grants: []}\n  intern:\n    password_file: intern\n    grants:\n")
+		a.wantLogins("shop: shop []", "intern: intern []")
+		a.wantNoProvisioningWarning()
+	})
+}
+
 func TestBadEntryRemovesNobody(t *testing.T) {
 	withProvisioning(t, leakedProvisioning, func(_ *testing.T, a *apiTest) {
 		a.rollOut("users:\n  shop:\n    intern: {password_file: intern, grants: [read a]}")

@@ -28,6 +28,7 @@ type Spec struct {
 	invalid []error // one for each entry that is skipped
 
 	hasFile      bool            // there is a provisioning file, which may be empty
+	isBlank      bool            // it has nothing but white space
 	hasAdminFile bool            // --admin-password-file declares the user admin
 	mentioned    map[string]bool // the names in and of skipped entries, each of which may be a user
 }
@@ -104,6 +105,7 @@ func (p *parser) parseFile() error {
 	if err != nil {
 		return err
 	}
+	p.spec.isBlank = len(bytes.TrimSpace(content)) == 0
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	for {
 		var document yaml.Node
@@ -327,7 +329,7 @@ func (p *parser) parseUser(name, definition *yaml.Node) error {
 	if err != nil {
 		return err
 	}
-	if passwordFile == "" || len(grants) == 0 {
+	if passwordFile == "" || grants == nil {
 		return p.errorAt(name, "a user needs a password_file, and grants such as [write carts]")
 	}
 
@@ -340,11 +342,12 @@ func (p *parser) parseUser(name, definition *yaml.Node) error {
 	return nil
 }
 
+// parseGrants accepts an empty list, so that deleting the last grant revokes it.
 func (p *parser) parseGrants(list *yaml.Node) ([]auth.Grant, error) {
-	if list.Kind != yaml.SequenceNode {
+	if list.Kind != yaml.SequenceNode && list.Tag != "!!null" {
 		return nil, p.errorAt(list, "grants must be a list, such as [write carts, read prices]")
 	}
-	var grants []auth.Grant
+	grants := []auth.Grant{}
 	for _, item := range list.Content {
 		grant, err := auth.ParseGrant(resolveAlias(item).Value)
 		if err != nil {

@@ -14,7 +14,7 @@ const maxRevoked = 32
 
 // userRecord is what files have done to one user. Its passwords are digests; see ledger.passwordDigest.
 type userRecord struct {
-	// Owned means that files have created the user or set its password, and so may remove it.
+	// Owned means that files have created the user, and so may remove it.
 	Owned bool `json:"owned,omitempty"`
 	// Listed means that a provisioning file has listed the user, and not just --admin-password-file.
 	Listed bool `json:"listed,omitempty"`
@@ -45,6 +45,24 @@ func (l *ledger) userRecord(users *auth.List, name string) userRecord {
 	applied, wasApplied := l.Users[name]
 	hasOtherGrants := slices.ContainsFunc(user.Grants, func(grant auth.Grant) bool { return !slices.Contains(applied, grant.String()) })
 	return userRecord{Owned: exists && wasApplied && !hasOtherGrants}
+}
+
+// CheckNotBlanked returns an error if a node's provisioning file has listed users and is blank. A failed write
+// leaves such a file, and restoring it would not bring the passwords back. layout is the stored one, or nil.
+func (s *Spec) CheckNotBlanked(layout *ring.Layout, self ring.NodeID) error {
+	if !s.isBlank || layout == nil {
+		return nil
+	}
+	applied, err := readLedger(layout)
+	if err != nil {
+		return err
+	}
+	for name := range applied.edits.newEdit(layout, self).previous.Passwords {
+		if name != auth.AdminName {
+			return errors.New(`--provision-file (RONDO_PROVISION_FILE) is empty, but has listed users: restore it; or, to remove them all, write "users: {}" to it`)
+		}
+	}
+	return nil
 }
 
 // removeUnlisted returns the users without what files have created and no longer list.
@@ -166,7 +184,7 @@ func (l *ledger) choosePassword(record *userRecord, users *auth.List, declared a
 	default:
 		return false
 	}
-	record.Owned = record.Owned || takesEffect
+	record.Owned = record.Owned || takesEffect && !exists
 	record.Latest = password
 	record.Passwords = withItem(record.Passwords, password)
 	return takesEffect
