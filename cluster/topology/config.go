@@ -84,7 +84,8 @@ type Buckets interface {
 	All() map[string]request.Bucket
 	// ReplicaCounts returns the highest replica count of any bucket under a current or former layout,
 	// and every replica count with which keys may have been written.
-	ReplicaCounts(l *ring.Layout) (highest int, used []int) // HasLinearizable reports whether there are linearizable buckets. Their Paxos promises belong to a
+	ReplicaCounts(l *ring.Layout) (highest int, used []int)
+	// HasLinearizable reports whether there are linearizable buckets. Their Paxos promises belong to a
 	// version of the ring: see Manager.PromisesFrom.
 	HasLinearizable() bool
 	// UsesTransactions reports whether a transaction may ever have written keys.

@@ -30,7 +30,7 @@ func Message(text string) string {
 		quoted := match[strings.Index(match, `"`) : strings.LastIndex(match, `"`)+1]
 		key, err := strconv.Unquote(quoted)
 		if err != nil {
-			key = quoted // it only looks like a Go string, and is hidden all the same
+			key = quoted // it is not a valid Go string, but must still be hidden
 		}
 		return "key " + Key(key) + " of bucket"
 	})
