@@ -118,9 +118,6 @@ func (x *serverCall) fillTargetFromPath() {
 	case x.route.pattern == settingsPattern:
 		x.Bucket, _, _, _ = call.SplitBucketAndKey(x.Request.URL, call.BucketsPrefix)
 	}
-	if call.CheckBucketName(x.Bucket) != nil {
-		x.Bucket = x.auditedKey(x.Bucket) // it includes the key if the client has escaped the slash
-	}
 }
 
 // AuditBatchOperation implements call.Hooks.
@@ -180,6 +177,9 @@ func (x *serverCall) addAuditRecord(key string, code api.Code) {
 		key:     key,
 		outcome: cmp.Or(string(code), "ok"),
 		traceID: x.TraceID(),
+	}
+	if x.Bucket != "" && call.CheckBucketName(x.Bucket) != nil {
+		record.bucket = x.auditedKey(x.Bucket) // it includes the key if the client has escaped the slash
 	}
 	record.address, record.proxy = x.ClientAddress()
 	if x.User != nil {
