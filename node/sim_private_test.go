@@ -56,6 +56,18 @@ func TestExpiredDocumentsAreDiscardedWhileAMemberIsAway(t *testing.T) {
 	})
 }
 
+// The store would otherwise read all expired documents in every pass.
+func TestExpiryDeclinesDocumentsWithoutAQuorum(t *testing.T) {
+	withBucket(t, `{"resolve":"merge"}`, func(t *testing.T, a *apiTest) {
+		n1 := a.s.up()[0].running()
+		id, _ := n1.buckets.Resolve("b")
+		a.do("crash n3", "wait 30s")
+		assert.True(t, n1.coordinator.Linearizable().Expire(ring.NewKey(id, "k")), "with two of three owners")
+		a.do("crash n2", "wait 30s")
+		assert.False(t, n1.coordinator.Linearizable().Expire(ring.NewKey(id, "k")), "with one")
+	})
+}
+
 func TestRejoinSavesNoDeletedValues(t *testing.T) {
 	race.SkipSlow(t)
 	for name, removal := range map[string]string{"automatic": "wait 30s", "by an operator": "remove n4 via n1"} {
@@ -137,6 +149,7 @@ func TestKeysStayOutOfLogsAndStatus(t *testing.T) {
 				`GET kv/b/KEY?r=all`,
 				`GET kv/b/?key=KEY`,
 				`GET kv/b%2FKEY`,
+				`DELETE kv/b%2FKEY?prefix=x`,
 				`GET kv/b?prefix=KEY&cursor=KEY`,
 				`GET explain/b/KEY`,
 				`GET export/b?prefix=KEY`,

@@ -25,14 +25,21 @@ type expiredKeys struct {
 	keys map[ring.Key]bool
 }
 
-// Expire queues a register or document that garbage collection has found expired or locked. It does not block. If too
-// many are queued it does nothing, and garbage collection asks again later.
-func (l *Linearizable) Expire(key ring.Key) {
+// Expire queues a register or document that garbage collection has found expired or locked. It does not
+// block. If too many are queued it does nothing, and garbage collection asks again later.
+//
+// It declines a document whose quorum is dead, or the store would read all of those in every pass, for as long
+// as a region is down. An owner that restarts reports them again.
+func (l *Linearizable) Expire(key ring.Key) (askAgain bool) {
+	if l.c.isDiscardQuorumDead(key) {
+		return false
+	}
 	l.expired.mu.Lock()
 	defer l.expired.mu.Unlock()
 	if len(l.expired.keys) < maxQueuedReproposals {
 		l.expired.keys[key] = true
 	}
+	return true
 }
 
 // takeBatch removes some keys, in the random order of the map, and reports how many remain.

@@ -4,8 +4,11 @@ import (
 	"context"
 
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
 )
+
+var discardOptions = WriteOptions{W: request.EachQuorum, DW: request.EachQuorum, Sloppy: No}
 
 // discardProtocol is the write that frees the space of an expired document. No replica can do that on its
 // own, because the fields of its version count again if a concurrent one has extended the TTL. So it needs
@@ -31,8 +34,7 @@ func (discardProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *
 func (c *Coordinator) discardExpiredDocument(ctx context.Context, key ring.Key) {
 	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()
-	options := WriteOptions{W: request.EachQuorum, DW: request.EachQuorum, Sloppy: No}
-	plan, e := c.planWrite(ctx, key, request.Value{Delete: true}, options)
+	plan, e := c.planWrite(ctx, key, request.Value{Delete: true}, discardOptions)
 	if e == nil && plan.role != roleForwarder && plan.target.bucket.Type() == request.Merging {
 		plan.protocol = discardProtocol{}
 		_, e = c.coordinate(ctx, &plan)
@@ -40,4 +42,19 @@ func (c *Coordinator) discardExpiredDocument(ctx context.Context, key ring.Key) 
 	if e != nil {
 		c.config.Logger.Debug("cannot discard an expired document", "bucket", key.Bucket, "error", e)
 	}
+}
+
+// isDiscardQuorumDead reports whether a key is a document with too few live owners to discard it.
+func (c *Coordinator) isDiscardQuorumDead(key ring.Key) bool {
+	t, e := c.writeTarget(key, discardOptions)
+	if e != nil || t.bucket.Type() != request.Merging {
+		return false
+	}
+	var alive tally.Set
+	for i, id := range t.replicas {
+		if id == c.self || c.config.Membership.Alive(id) {
+			alive |= 1 << i
+		}
+	}
+	return t.need.Shortfall(alive) > 0
 }

@@ -45,7 +45,7 @@ func (gc *TombstoneGC) GroupsToShrink(overdueSince, cutoff uint64) (groups []rin
 // ShrinkExpired replaces values by expiry markers (vclock.Object.ShrinkExpired) in the objects of a group
 // whose last value has expired by cutoff, and returns how many objects it has changed. Markers spread to
 // all replicas, so the caller must be certain that cutoff has passed. Expired registers and documents
-// are reported to Config.OnExpired instead, by every call until they are deleted.
+// are reported to Config.OnExpired instead, by every call until they are deleted or it declines them.
 //
 // After each batch, it calls throttle with the number of changed objects, and stops if that fails. Like
 // Collect, it works on a nearly full disk, and skips corrupt objects and reports them in err. Calls for
@@ -128,9 +128,8 @@ func (p *shrinkPass) shrinkEntry(dbKey []byte) (shrunk bool, err error) {
 
 	key := p.gc.groups.keyInPartition(p.state.group.Partition, bucket, name)
 	shrunk, needsDelete, err := p.gc.objects.shrinkExpired(key, p.cutoff)
-	if needsDelete && p.gc.onExpired != nil {
+	if needsDelete && p.gc.onExpired != nil && p.gc.onExpired(key) {
 		p.state.shrinkHead.lowerTo(at) // the request may be lost
-		p.gc.onExpired(key)
 	}
 	return shrunk, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -85,7 +86,7 @@ func TestShrinkContinuesAfterAFailure(t *testing.T) {
 
 func TestShrinkReportsAnExpiredRegisterUntilItIsDeleted(t *testing.T) {
 	reports := 0
-	s := mustOpen(t, Config{Dir: t.TempDir(), OnExpired: func(ring.Key) { reports++ }})
+	s := mustOpen(t, Config{Dir: t.TempDir(), OnExpired: func(ring.Key) bool { reports++; return true }})
 	defer mustClose(t, s)
 	value, _ := vclock.Object{}.Put(vclock.Register, vclock.Clock{}, vclock.Sibling{Time: 2, Expiry: 10, Value: []byte("v")})
 	merge(t, s, plainKey(0), value)
@@ -97,4 +98,16 @@ func TestShrinkReportsAnExpiredRegisterUntilItIsDeleted(t *testing.T) {
 	merge(t, s, plainKey(0), deleted)
 	shrinkAll(t, s, 12)
 	assert.Equal(t, 2, reports, "after the delete")
+}
+
+func TestShrinkReportsADeclinedDocumentOnce(t *testing.T) {
+	reports := 0
+	s := mustOpen(t, Config{Dir: t.TempDir(), OnExpired: func(ring.Key) bool { reports++; return false }})
+	defer mustClose(t, s)
+	expired := vclock.Sibling{Time: 2, Expiry: 10, ContentType: vclock.TypeDocument, Value: document.Document{}.Encode()}
+	value, _ := vclock.Object{}.Put(1, vclock.Clock{}, expired)
+	merge(t, s, plainKey(0), value)
+	shrinkAll(t, s, 10)
+	shrinkAll(t, s, 10)
+	assert.Equal(t, 1, reports)
 }
