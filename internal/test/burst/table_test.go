@@ -127,7 +127,7 @@ var listLimits = map[string]struct{ elements, bytes int }{
 // carryNoValues lists the operations that need no row.
 const carryNoValues = `
 	listBuckets getBucket putBucket patchBucket deleteBucket advice
-	caCertificate whoAmI listUsers getUser addUser setUser removeUser newPassword
+	caCertificate whoAmI getTicket listUsers getUser addUser setUser removeUser newPassword
 	cluster clusterHealth ring cancelChange limitRing readOnly setReadOnly clearReadOnly safeToStop history events
 	recordBackup backupSecret getLineage advanceLineage listBackups keepBackup deleteBackup
 	listJobs getJob cancelJob pauseWrites renewWritePause endWritePause
