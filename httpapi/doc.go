@@ -35,6 +35,7 @@
 //	authenticate.go  credentials and sessions; users.go caches users and assigns quotas
 //	authorize.go     the permission that each route requires
 //	revoke.go        aborting requests whose user has lost permissions
+//	ticket.go        single-use tickets, which keep a browser's resend from being applied twice
 //	audit.go         which requests are audited; audit_log.go writes the records
 //	slow_log.go      the slow request log
 //	events.go        operator actions in the event history

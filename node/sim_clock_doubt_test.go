@@ -161,7 +161,7 @@ func TestNodeThatStartsInAPartitionServesKeysWithATTL(t *testing.T) {
 	})
 }
 
-// A machine whose clocks have both stood still knows nothing of that, but the replicas report their time.
+// A machine whose clocks were both paused cannot notice that, but the replicas report their time.
 func TestReadJustAfterAPauseOfBothClocksServesNothingExpired(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "put n1 k v ttl=1m w=all", "wait 1500ms", "clock n2 +1h", "clock n3 +1h"}, func(t *testing.T, a *apiTest) {
 		for _, h := range a.s.hosts[1:] {

@@ -184,7 +184,7 @@ func (in *instance) describeClockDoubt() string {
 	status := in.clock.Status()
 	switch {
 	case status.SetBack > 0 && !status.NoMajority:
-		return fmt.Sprintf("the clocks have been set back, so requests that depend on a TTL fail until they have caught up; check NTP on all nodes; if the clocks are right now, stop each of these nodes in turn, delete %s, and start it again.", in.clockFile())
+		return fmt.Sprintf("the clocks have been set back, so requests that depend on a TTL fail until they have caught up; check NTP on all nodes; if the clocks are correct, stop each of these nodes in turn, delete %s, and start it again.", in.clockFile())
 	case status.NoMajority || in.clock.Lag() > 0:
 		return "no majority of the members agrees on the time, so requests that depend on a TTL can fail; check NTP on all nodes, and start those that are down."
 	}

@@ -66,6 +66,7 @@
 //	replica_choice.go           which replicas are usable, and in which order to ask them
 //	freshness.go                reads from one replica avoid those that are catching up
 //	ring_change.go              retries under a newer ring, and the write gate
+//	clock.go                    fails reads if the clocks disagree on whether a key has expired
 //	sample_*.go                 what weaker consistency levels would save and miss
 //	write_distribution.go       sends an object to another region only once
 //	read_memory.go              reserves memory before replicas return objects
@@ -83,6 +84,7 @@
 //	lock_wait.go, lock_queue.go requests that wait for a locked key
 //	lease.go                    tells leaders which of those requests are still wanted
 //	repropose.go, expiry.go     rewrite registers, and delete expired ones, in the background
+//	write_discard.go            frees expired documents while garbage collection is blocked
 //	write_admission.go          delays heavy writers while compaction is behind
 //	tasks.go, pressure.go       background goroutines, and load measurement
 //

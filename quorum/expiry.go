@@ -14,7 +14,7 @@ import (
 
 // All owners find an expired register at the same time, but only one should ask the leader to delete it. So
 // each starts at a random time, proceeds in random order, and skips what is already deleted in its own store.
-// No owner depends on another one. Expired documents take the same way while garbage collection is blocked.
+// No owner depends on another one. Expired documents use the same queue while garbage collection is blocked.
 
 // queuedPerExpiry is how many queued registers add one concurrent delete, so that expiry keeps up with writes.
 const queuedPerExpiry = 256
@@ -56,7 +56,7 @@ func (e *expiredKeys) takeBatch() (batch []ring.Key, queued int) {
 	return batch, len(e.keys)
 }
 
-// RunExpiry has the registers that were passed to Expire deleted, until ctx ends. It yields to client
+// RunExpiry deletes the registers and documents that Expire has queued, until ctx ends. It yields to client
 // requests while the queue is less than half full.
 func (l *Linearizable) RunExpiry(ctx context.Context, throttle pacing.Throttle) {
 	for err := ctx.Err(); err == nil; {

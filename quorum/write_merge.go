@@ -21,7 +21,8 @@ const (
 	// every owner whether they can be dropped.
 	forgetCountersAfter = 16
 
-	// From awaitOwnersAfter removed counters, it waits distantOwnerTimeout longer for them, in all regions.
+	// With awaitOwnersAfter or more removed counters, every write asks the owners in all regions, and
+	// waits distantOwnerTimeout longer for them.
 	awaitOwnersAfter    = 100_000
 	distantOwnerTimeout = time.Second
 
@@ -75,7 +76,7 @@ func (w *write) mustShareMergedDocument(receipt *api.Receipt) bool {
 
 // shareMergedDocument is the second round of a write to an indexed document. A replica indexes the total of a
 // counter as far as it knows the additions, so a search needs a quorum in which each replica has all of them.
-// A quorum read brings that about with its repair. It includes hadMore, the replicas that have reported
+// The repair of a quorum read ensures that. It includes hadMore, the replicas that have reported
 // concurrent versions. See docs/design/search.md.
 func (w *write) shareMergedDocument(ctx context.Context, hadMore tally.Set) *request.Error {
 	defer w.releaseReplaced() // a batch calls this without Coordinator.coordinate
@@ -211,7 +212,8 @@ func (c *Coordinator) isExpiredByAnyClock(current ReadResult) bool {
 }
 
 // shouldPruneRemovedCounters reports whether a document has many removed counters, and all owners are
-// likely to respond. A local write must not wait for other regions, so it asks only from awaitOwnersAfter.
+// likely to respond. A local write does not ask them, because it must not wait for other regions. With
+// awaitOwnersAfter or more removed counters, neither condition applies.
 func (c *Coordinator) shouldPruneRemovedCounters(t *target, options *WriteOptions, object vclock.Object) bool {
 	if !object.IsDocument() || version.LargestRemovedCounterCount(object) < forgetCountersAfter {
 		return false

@@ -35,11 +35,11 @@ func (s *Store) convertFormat1() error {
 			}
 		}
 	}
-	// Digests have changed, so this has the Merkle trees rebuilt. It also syncs the earlier writes.
+	// Digests have changed, so this forces a rebuild of the Merkle trees. It also syncs the earlier writes.
 	return s.db.putSynced(record.MetadataKey(record.MetaTreeGeneration), nil)
 }
 
-// convertBatch converts the first records of a range. next is the key at which to go on, or nil at the end.
+// convertBatch converts the first records of a range. next is the key at which to resume, or nil at the end.
 func (s *Store) convertBatch(keys *util.Range) (next []byte, err error) {
 	var batch leveldb.Batch
 	err = s.db.scan(keys, func(dbKey, value []byte) error {

@@ -21,7 +21,7 @@ type Engine struct {
 	MinScrubBytes int64 // see backup.LocationOptions
 
 	// Now returns the cluster time, which dates backups, and decides which values are too old to restore or
-	// import. If it is nil, this machine's clock does the first, and Client.ClusterTime the second.
+	// import. If it is nil, this machine's clock dates backups, and Client.ClusterTime decides expiry.
 	Now func() time.Time
 
 	// Warn receives problems that do not stop an operation, and Note other things that its user should know.

@@ -16,6 +16,7 @@
 //	handlers.go       Handlers and their dependencies
 //	query.go          query parameters that several routes share; consistency levels
 //	key.go            resolving the bucket and the key of a request
+//	stale_users.go    limits on consistency levels while the users may be out of date
 //	conditions.go     contexts, conditional headers, idempotency keys
 //	get.go, etag.go   GET and HEAD of a key
 //	put.go            PUT, PATCH and DELETE of a key

@@ -22,7 +22,7 @@ func Quote(s string) string {
 	return strconv.Quote(s)
 }
 
-// IsPrintable reports whether s is UTF-8 that consists of visible characters and blanks.
+// IsPrintable reports whether s is UTF-8 that consists of visible characters and spaces.
 func IsPrintable(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
 }

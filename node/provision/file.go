@@ -30,7 +30,7 @@ type Spec struct {
 	hasFile      bool            // there is a provisioning file, which may be empty
 	isBlank      bool            // it has nothing but white space
 	hasAdminFile bool            // --admin-password-file declares the user admin
-	mentioned    map[string]bool // the names in and of skipped entries, each of which may be a user
+	mentioned    map[string]bool // all names that occur in skipped entries; each may be a user
 }
 
 // Check returns the errors of the entries that are invalid, or nil if there are none.

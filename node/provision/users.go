@@ -33,8 +33,8 @@ func (l *ledger) passwordDigest(user auth.User) string {
 	return digest(l.layout.ClusterID(), user.Name, user.PasswordHash())
 }
 
-// userRecord returns a copy of a user's record. A release that kept none has recorded only grants, so a user of
-// that time counts as created by files if it has no others.
+// userRecord returns a copy of a user's record. A ledger of directory format 11 has only grants. A user without
+// a record therefore counts as created by files if it has no other grants.
 func (l *ledger) userRecord(users *auth.List, name string) userRecord {
 	record, recorded := l.edits.Users[name]
 	if recorded {
@@ -47,7 +47,7 @@ func (l *ledger) userRecord(users *auth.List, name string) userRecord {
 	return userRecord{Owned: exists && wasApplied && !hasOtherGrants}
 }
 
-// CheckNotBlanked returns an error if a node's provisioning file has listed users and is blank. A failed write
+// CheckNotBlanked returns an error if a node's provisioning file is blank but last listed users. A failed write
 // leaves such a file, and restoring it would not bring the passwords back. layout is the stored one, or nil.
 func (s *Spec) CheckNotBlanked(layout *ring.Layout, self ring.NodeID) error {
 	if !s.isBlank || layout == nil {
@@ -59,7 +59,7 @@ func (s *Spec) CheckNotBlanked(layout *ring.Layout, self ring.NodeID) error {
 	}
 	for name := range applied.edits.newEdit(layout, self).previous.Passwords {
 		if name != auth.AdminName {
-			return errors.New(`--provision-file (RONDO_PROVISION_FILE) is empty, but has listed users: restore it; or, to remove them all, write "users: {}" to it`)
+			return errors.New(`--provision-file (RONDO_PROVISION_FILE) is empty, but listed users before: restore it; or, to remove them all, write "users: {}" to it`)
 		}
 	}
 	return nil
@@ -217,7 +217,7 @@ func UserParts(layout *ring.Layout, encodedUsers []byte) (map[ring.Part][]byte, 
 			if existed && after.PasswordHash() != before.PasswordHash() {
 				record.Revoked = appendBounded(record.Revoked, l.passwordDigest(before), maxRevoked)
 			}
-			if existed && !exists { // a later user of this name is not the files'
+			if existed && !exists { // a later user of this name does not belong to the files
 				record.Owned = false
 				record.Withdrawn = l.Users[name]
 			}

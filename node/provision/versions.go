@@ -18,7 +18,7 @@ const maxReplaced = 256
 type versions struct {
 	Nodes    map[ring.NodeID]string `json:"nodes,omitempty"`    // the digest of each node's version
 	ByDigest map[string]version     `json:"versions,omitempty"` // those that a node has
-	Replaced []string               `json:"replaced,omitempty"` // the digests of those that a node has given up, oldest first
+	Replaced []string               `json:"replaced,omitempty"` // the digests of those that a node has replaced, oldest first
 }
 
 // version is what the files of one node say.
@@ -63,11 +63,11 @@ func (v *versions) newEdit(layout *ring.Layout, self ring.NodeID) *edit {
 	return e
 }
 
-// isRollback reports whether the node has a version that some node has given up. That is either an outdated copy
-// or a deliberate step back, which only the other members' files can tell.
+// isRollback reports whether the node has a version that some node has replaced. That is either an outdated copy
+// or a deliberate rollback. Only the other members' files can tell which.
 func (v *versions) isRollback(e *edit) bool { return slices.Contains(v.Replaced, e.current.digest()) }
 
-// keepUser lets the current version say about a user what the previous one said.
+// keepUser copies a user's entry from the previous version to the current one.
 func (e *edit) keepUser(name string) {
 	keepEntry(e.current.Grants, e.previous.Grants, name)
 	keepEntry(e.current.Passwords, e.previous.Passwords, name)

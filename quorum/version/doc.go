@@ -10,6 +10,7 @@
 //	register.go  linearizable buckets: the change function of CASPaxos (see package register)
 //	restore.go   restores that must not replace a write
 //	visible.go   what readers see of a stored object
+//	doubt.go     requests that fail because the clocks disagree on an expiry
 //
 // # Invariants
 //

@@ -91,7 +91,7 @@ type documentConverter struct {
 	versions []document.Version
 
 	// own is the index of the sibling's version. Format 1 does not say which version has removed a sum, but
-	// whoever has this one knows of the removal.
+	// any replica with this version has seen the removal.
 	own uint64
 
 	removedSums uint64

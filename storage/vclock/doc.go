@@ -13,5 +13,6 @@
 //     compare digests.
 //
 // Files: clock.go (Dot, Clock), object.go (Sibling, Object, MergeObjects), context.go (Context),
-// precedence.go (restored versions), token.go (TokenCodec), and encode.go (the binary format).
+// precedence.go (restored versions), majority.go (versions that needed a majority), token.go
+// (TokenCodec), and encode.go (the binary format).
 package vclock

@@ -65,7 +65,7 @@ type Identity struct {
 	Safeguards *Safeguards `json:"safeguards,omitempty"`
 }
 
-// Safeguards says which settings have kept strangers from the node's data.
+// Safeguards records which settings restricted access to the node's data.
 type Safeguards struct {
 	Secret          bool `json:"secret,omitempty"`           // it had a cluster secret
 	LimitsAnonymous bool `json:"limits_anonymous,omitempty"` // --anonymous was none, read or write

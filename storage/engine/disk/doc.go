@@ -10,7 +10,7 @@
 //	disk.go       Disk: file creation, failure state, and sync state
 //	commit.go     group commit
 //	journal.go    journals, and how far each is synced
-//	sync_mark.go  the record of that outside the journal
+//	sync_mark.go  the synced offset, stored outside the journal
 //	table.go      writing tables with pauses, and checking their footers
 //	manifest.go   parsing and observing manifest records
 //	read.go       I/O errors during reads, and quarantine of unreadable files
@@ -18,5 +18,6 @@
 //	probe.go      test writes, which find a failing disk before a client does
 //	writeback.go  spreading the writeback of large files over time
 //	restore.go    journals and manifests that another program has deleted
+//	private.go    file permissions that exclude other users
 //	files.go      the directory of a database; deleter.go deletes its large files gradually
 package disk

@@ -28,7 +28,7 @@ func (f *Files) createTable(fd storage.FileDesc) (storage.Writer, error) {
 	return f.Storage.Create(fd)
 }
 
-// MakePrivate takes the access to an existing database away from all other users. It changes both the
+// MakePrivate revokes all other users' access to an existing database. It changes both the
 // directory and the files with data, because either may have another owner, as a mount point has. It
 // continues after an error, and returns the first one.
 func (f *Files) MakePrivate() error {

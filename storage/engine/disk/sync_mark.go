@@ -8,7 +8,7 @@ import (
 // SyncMark says how far a journal was synced. It is kept outside the journal, because damage there
 // can take all later records with it, and no record follows the last fsync.
 //
-// The mark is written after each fsync, before anybody learns of that, so it is exact after a kill.
+// The mark is written after each fsync, before any write is acknowledged, so it is exact after a kill.
 // Only the next probe syncs it. After a power failure it may therefore be older, but is never too high.
 type SyncMark struct {
 	Journal int64 // file number; 0 if there is no mark

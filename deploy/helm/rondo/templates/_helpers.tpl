@@ -39,7 +39,7 @@ app.kubernetes.io/name: {{ .Chart.Name }}, app.kubernetes.io/instance: {{ .Relea
 {{ include "rondo.labelMap" (list (include "rondo.selector" .) .Values.commonLabels) }}
 {{- end }}
 
-{{/* The text of the provisioning file. Even an empty one is needed, to remove the last user. */}}
+{{/* The text of the provisioning file. It is needed even without entries, to remove the last user. */}}
 {{- define "rondo.provisionFile" -}}
 {{- $users := dict }}
 {{- range $name, $user := .Values.provision.users }}
