@@ -9,7 +9,7 @@ import (
 
 // counterSum is a series of additions that one actor has made to a number. Only that actor extends
 // it, and only until it sees that the whole sum was removed; its next addition then starts a new
-// sum. So does an addition with which the total would overflow.
+// sum. So does an addition to a large total, or one that would make it large.
 //
 // A removed sum is kept until PruneRemovedSums, because its actor may have extended it
 // concurrently. The removal then says how much of the total no longer counts.
@@ -31,6 +31,14 @@ type sumRemoval struct {
 func (s counterSum) isActive() bool {
 	return s.removed.upTo < s.last.Dot.Counter
 }
+
+// mayHaveWrapped reports whether only the total modulo 2⁶⁴ is known. Directory format 11 extends a sum without
+// a limit, and only there can several additions have a large total.
+func (s counterSum) mayHaveWrapped() bool {
+	return s.isActive() && s.first != s.last && isLargeTotal(s.total)
+}
+
+func isLargeTotal(total uint64) bool { return int64(total) >= 1<<62 || int64(total) <= -1<<62 }
 
 // hasVisibleAddition reports whether the first or the last addition still counts, and matches.
 func (s counterSum) hasVisibleAddition(match func(Version) bool) bool {
@@ -91,7 +99,7 @@ func joinSums(a, b []counterSum, seenA, seenB vclock.Clock) (joined []counterSum
 func withAddition(sums []counterSum, version Version, delta int64) []counterSum {
 	sums = slices.Clone(sums)
 	i := slices.IndexFunc(sums, func(s counterSum) bool {
-		hasRoom := integer{low: int64(s.total)}.plus(delta).fitsInt64()
+		hasRoom := !isLargeTotal(s.total) && !isLargeTotal(uint64(delta)) && !isLargeTotal(s.total+uint64(delta))
 		return s.first.Dot.Actor == version.Dot.Actor && s.isActive() && hasRoom
 	})
 	if i >= 0 {
@@ -130,6 +138,9 @@ func (f field) plusAdditions(initial int64) integer {
 	n := integer{low: initial}
 	for _, s := range f.sums {
 		n = n.plus(int64(s.total)).minus(int64(s.removed.total))
+	}
+	if !n.fitsInt64() && slices.ContainsFunc(f.sums, counterSum.mayHaveWrapped) {
+		n.carries = 0
 	}
 	return n
 }

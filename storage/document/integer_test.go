@@ -50,3 +50,17 @@ func TestOpposingAdditionsDoNotOverflow(t *testing.T) {
 		shows(t, "down", d, `{"n":0}`)
 	}
 }
+
+// In directory format 11, an actor that adds 5e18 twice has one sum, which has wrapped around.
+func TestStoredSumThatHasWrappedKeepsItsTotal(t *testing.T) {
+	up := writer{1, new(uint64)}
+	down := writer{2, up.clock}
+	d := up.patch(t, up.patch(t, Document{}, adding(1)), adding(1))
+	d = down.patch(t, d, adding(-5e18))
+	d.root.children["n"].sums[0].total = 10e18
+	shows(t, "stored", d, `{"n":5000000000000000000}`)
+
+	d = up.patch(t, d, adding(4e18))
+	shows(t, "increased", d, `{"n":9000000000000000000}`)
+	assert.ErrorIs(t, d.Patch(up.next(d), []byte(adding(1e18))), ErrNotNumber)
+}
