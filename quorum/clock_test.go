@@ -40,6 +40,9 @@ func TestOneClockDecidesOnlyForOneReplica(t *testing.T) {
 		require.NoError(t, err)
 		_, err = node.Get(t.Context(), key, ReadOptions{})
 		assert.Contains(t, errorOf(t, err, api.CodeQuorumUnavailable).Detail, "has not compared its clock")
+		time.Sleep(time.Minute) // until all replicas agree, so that a scan alone could decide
+		_, err = node.List(t.Context(), "b", ListOptions{Limit: 10})
+		assert.Contains(t, errorOf(t, err, api.CodeQuorumUnavailable).Detail, "has not compared its clock")
 
 		for _, owner := range c.owners(key) {
 			owner.coordinator.config.Clocks = uncomparedClocks{}
