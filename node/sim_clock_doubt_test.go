@@ -139,6 +139,14 @@ func TestClockThatWasAheadBrieflyCausesOnlyABriefDoubt(t *testing.T) {
 	})
 }
 
+func TestSetbackSoonAfterALongStopIsNoticed(t *testing.T) {
+	withAPI(t, []string{"cluster 1", "wait 2s", "drain n1", "clock n1 +24h", "start n1", "wait 6m"}, func(_ *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k?ttl=1m", "1")
+		a.do("clock n1 +23h", "wait 2m")
+		a.wantClockRefusal("n1", http.MethodGet, "kv/b/k", "")
+	})
+}
+
 func TestAdviceAfterASetbackWorks(t *testing.T) {
 	withAPI(t, []string{"cluster 1", "wait 2s", "clock n1 -5h", "wait 2s"}, func(t *testing.T, a *apiTest) {
 		file := a.s.hosts[0].running().clockFile()

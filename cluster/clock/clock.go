@@ -71,9 +71,10 @@ type Clock struct {
 	origin  time.Time // on the monotonic clock
 	cluster Cluster
 
-	mu      sync.Mutex // guards reached, and serializes changes of state
+	mu      sync.Mutex // guards reached and jumpAge, and serializes changes of state
 	state   atomic.Pointer[state]
-	reached time.Time // a confirmed time that has passed, or zero; see setback.go
+	reached time.Time     // a confirmed time that has passed, or zero; see setback.go
+	jumpAge time.Duration // how long reached has been catching up
 
 	firstConfirmed chan struct{} // closed by markConfirmed
 	markConfirmed  func()

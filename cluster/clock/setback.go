@@ -20,6 +20,9 @@ import (
 // because the node may have been stopped since.
 const unknownDowntime = time.Hour
 
+// jumpProbation is how long the time must stay ahead, also after a stop, before it counts as reached.
+const jumpProbation = 5 * time.Minute
+
 // Restore loads the time that Remember has saved in a file, or creates the file. It must precede Attach.
 func (c *Clock) Restore(path string) error {
 	saved, err := os.ReadFile(path)
@@ -75,16 +78,24 @@ func (c *Clock) keepSaving(ctx context.Context, path string) error {
 	return errors.Join(err, file.Close())
 }
 
-// advanceReached is called once for each checkInterval. It follows a jump ahead at only twice the speed of
-// time, so that clocks that were far ahead for a minute cause a setback of only a minute.
+// advanceReached is called once for each checkInterval. Until a jump ahead has lasted for jumpProbation, it
+// follows at only twice the speed of time. Clocks that were far ahead for a minute then cause a setback of
+// only a minute.
 func (c *Clock) advanceReached() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.Now()
-	if c.reached.IsZero() {
+	ahead := now.Sub(c.reached)
+	switch {
+	case ahead <= 0:
+		c.jumpAge = 0
+	case ahead <= 2*checkInterval, c.reached.IsZero(), c.jumpAge >= jumpProbation:
 		c.reached = now
+		c.jumpAge = 0
+	default:
+		c.reached = c.reached.Add(2 * checkInterval)
+		c.jumpAge += checkInterval
 	}
-	c.reached = c.reached.Add(min(max(now.Sub(c.reached), 0), 2*checkInterval))
 	return c.reached
 }
 
