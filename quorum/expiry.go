@@ -28,10 +28,10 @@ type expiredKeys struct {
 // Expire queues a register or document that garbage collection has found expired or locked. It does not
 // block. If too many are queued it does nothing, and garbage collection asks again later.
 //
-// It declines a document whose quorum is dead, or the store would read all of those in every pass, for as long
-// as a region is down. An owner that restarts reports them again.
+// It declines a document that must be kept, or the store would read all of those in every pass, for as long
+// as the outage lasts. An owner that restarts reports them again.
 func (l *Linearizable) Expire(key ring.Key) (askAgain bool) {
-	if l.c.isDiscardQuorumDead(key) {
+	if l.c.mustKeepDocument(key) {
 		return false
 	}
 	l.expired.mu.Lock()

@@ -44,11 +44,15 @@ func (c *Coordinator) discardExpiredDocument(ctx context.Context, key ring.Key) 
 	}
 }
 
-// isDiscardQuorumDead reports whether a key is a document with too few live owners to discard it.
-func (c *Coordinator) isDiscardQuorumDead(key ring.Key) bool {
+// mustKeepDocument reports whether a key is a document with too few live owners to discard it, or whose bucket
+// lets an absent owner extend its TTL.
+func (c *Coordinator) mustKeepDocument(key ring.Key) bool {
 	t, e := c.writeTarget(key, discardOptions)
 	if e != nil || t.bucket.Type() != request.Merging {
 		return false
+	}
+	if b := &t.bucket; b.Sloppy || b.W.RequiredReplicas(b.N) < request.Quorum.RequiredReplicas(b.N) {
+		return true
 	}
 	var alive tally.Set
 	for i, id := range t.replicas {
