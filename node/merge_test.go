@@ -189,11 +189,11 @@ func TestRemovedCountersAreCollected(t *testing.T) {
 // A sibling that has expired still hides what it has removed.
 func TestExpiredSiblingKeepsItsRemovals(t *testing.T) {
 	race.SkipSlow(t)
-	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+	withBucket(t, `{"resolve":"merge","w":1}`, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/k?w=all", `{"card":"4111","credit":{"$add":500}}`)
 		a.do("split n1 n2 / n3", "wait 10s")
-		a.ok("n1", "DELETE", "kv/b/k", "")
-		a.ok("n1", "PATCH", "kv/b/k?ttl=2s", `{"guest":true}`)
+		a.ok("n1", "DELETE", "kv/b/k?w=quorum", "")
+		a.ok("n1", "PATCH", "kv/b/k?w=quorum&ttl=2s", `{"guest":true}`)
 		time.Sleep(3 * time.Second)
 		a.ok("n3", "PATCH", "kv/b/k?w=1", `{"visits":{"$add":1}}`)
 		a.do("heal", "reconnected", "wait 5s")
@@ -204,10 +204,10 @@ func TestExpiredSiblingKeepsItsRemovals(t *testing.T) {
 // A change survives the expiry of its own version if a concurrent write has renewed the document.
 func TestRenewedDocumentKeepsConcurrentWrites(t *testing.T) {
 	race.SkipSlow(t)
-	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+	withBucket(t, `{"resolve":"merge","w":1}`, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/k?w=all&ttl=20s", `{"card":"4111"}`)
 		a.do("split n1 n2 / n3", "wait 10s")
-		a.ok("n1", "PATCH", "kv/b/k", `{"card":null,"paid":{"$add":5}}`)
+		a.ok("n1", "PATCH", "kv/b/k?w=quorum", `{"card":null,"paid":{"$add":5}}`)
 		a.ok("n3", "PATCH", "kv/b/k?w=1&ttl=1h", `{}`)
 		time.Sleep(15 * time.Second)
 		a.ok("n3", "PATCH", "kv/b/k?w=1&ttl=1h", `{}`)
