@@ -131,7 +131,8 @@ func TestRejoinKeepsDeletesOnNewOwners(t *testing.T) {
 	withAPI(t, []string{"cluster 4 spare=2"}, func(_ *testing.T, a *apiTest) {
 		a.createBucket("b", `{"n":2}`)
 		keys := numberedKeys(100)
-		a.okForKeys(keys, "n1", http.MethodPut, "kv/b/%s?w=all", "1")
+		// With a durable majority, the versions would carry a proof of their own.
+		a.okForKeys(keys, "n1", http.MethodPut, "kv/b/%s?w=all&dw=1", "1")
 		a.collectAllPartitions("b") // proves to n4 that the others have these keys
 		a.do("crash n4", "wait 20s")
 		a.change("remove n4")

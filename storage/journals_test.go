@@ -116,6 +116,7 @@ func TestJournalCutBetweenRecords(t *testing.T) {
 		all := records(t, b)
 		return memdisk.Journal(all[:len(all)-1])
 	})
+	require.NoError(t, killed.WriteSyncMark(nil)) // so that only the sequence numbers show the cut
 	again := mustOpen(t, small(t, killed))
 	defer mustClose(t, again)
 	assert.True(t, reportsLoss(t, again), "nobody is told of the loss")
