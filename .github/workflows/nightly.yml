@@ -30,6 +30,8 @@ jobs:
             command: make replay-check SEEDS=5 FIRST="$(date +%s)"
           - name: planted bugs
             command: .ci/run-in-docker planted
+          - name: race detector
+            command: make race TIMEOUT=2h
           - name: newest Go
             command: go test ./...
             go: stable
