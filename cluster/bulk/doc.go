@@ -26,8 +26,7 @@
 //	restore_damage.go   explains the damaged files that a restore has met
 //	location.go         deletes, keeps and holds backups
 //	import_batches.go   the batches and retries of an import
-//	line_reader.go      reads and decompresses the input of an import
-//	record.go           parses one line of it
+//	input/              reads the records of an import
 //	checkpoint.go       where an import resumes
 //	users.go            backs up and restores users
 //	pause.go            keeps writes paused for a consistent backup
@@ -37,7 +36,7 @@
 //	versions.go         compares the versions of a key
 //	bucket_list.go      finds out which target buckets exist
 //	bucket_settings.go  initializes and compares the settings of target buckets
-//	tables.go           the TTL and the keys of DynamoDB tables
+//	tables.go           the TTL of DynamoDB tables
 //	pages.go            reads a bucket page by page
 //	level.go            consistency levels
 //	retry.go            the retry policy

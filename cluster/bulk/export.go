@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/bulk/input"
 	"github.com/rondodb/rondo/internal/humanize"
 )
 
@@ -186,17 +187,14 @@ func (e *Export) appendValues(lines []byte, key string, values []api.Value) []by
 	return lines
 }
 
-// errorLinePrefix begins the line of ErrorLine.
-const errorLinePrefix = `{"error":"export failed: `
-
 // ErrorLine returns a last line for an export that has failed after some of it was delivered. An import
 // rejects that line, so that the file is not mistaken for a complete one.
 func ErrorLine(reason string) []byte {
-	line := api.AppendEscaped([]byte(errorLinePrefix), reason)
+	line := api.AppendEscaped([]byte(input.ErrorLinePrefix), reason)
 	return append(line, "\"}\n"...)
 }
 
-// appendLine appends a key in the export format, which parseRecord reads.
+// appendLine appends a key in the export format, which package input reads.
 func appendLine(b []byte, key string, values []api.Value) []byte {
 	b = append(b, `{"key":`...)
 	b = api.AppendKey(b, key)

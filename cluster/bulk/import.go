@@ -1,7 +1,7 @@
 package bulk
 
 import (
-	"bytes"
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -17,21 +17,22 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/bulk/input"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/humanize"
 )
 
 // Limits of an import.
 const (
-	checkpointInterval     = time.Second      // length of a round if checkpoints are saved
-	roundWithoutCheckpoint = 10 * time.Second // otherwise; each round ends by waiting for all requests
-	maxBatchDelay          = time.Second      // after this time, a partial batch of a slow input is sent
-	maxBufferedBytes       = 128 << 20        // of all lines in memory; one longer line may be added
-	maxBatchLines          = 500              // lines in one request
-	maxBatchBytes          = 1 << 20          // approximate size of a request; longer lines get their own
-	maxRoundKeyBytes       = 4 << 20          // a round also ends when its set of keys has this size
-	maxFailureText         = 1000             // length of the key and of the error of a failed line
-	maxRecordedFailures    = 100              // failed lines that the checkpoint records individually
+	checkpointInterval     = time.Second       // length of a round if checkpoints are saved
+	roundWithoutCheckpoint = 10 * time.Second  // otherwise; each round ends by waiting for all requests
+	maxBatchDelay          = time.Second       // after this time, a partial batch of a slow input is sent
+	maxBufferedBytes       = 128 << 20         // of all lines in memory; one longer line may be added
+	maxBatchLines          = 500               // lines in one request
+	maxBatchBytes          = input.LargeRecord // approximate size of a request; longer lines get their own
+	maxRoundKeyBytes       = 4 << 20           // a round also ends when its set of keys has this size
+	maxFailureText         = 1000              // length of the key and of the error of a failed line
+	maxRecordedFailures    = 100               // failed lines that the checkpoint records individually
 )
 
 // Limits of an import with Engine.InNode, in bytes.
@@ -72,11 +73,12 @@ type ImportProgress struct {
 // Import stores lines of JSON as keys. It works in rounds: it reads and sends lines for a while,
 // waits until all of them are stored, and then advances the checkpoint.
 type Import struct {
-	engine  Engine
-	options ImportOptions
-	lines   *lineReader
-	keyOf   keyFunc        // nil without a key field
-	budget  *budget.Budget // limits the memory of lines that are not stored yet
+	engine     Engine
+	options    ImportOptions
+	in         *bufio.Reader
+	compressed bool
+	reader     *input.Reader
+	budget     *budget.Budget // limits the memory of lines that are not stored yet
 
 	// Counters for Progress.
 	readOffset  atomic.Int64 // position in the uncompressed input
@@ -111,22 +113,38 @@ func (e RetryTimeoutError) Unwrap() error { return e.lastErr }
 
 // NewImport prepares an import. It reads the first bytes of the input, to detect gzip and zstd. Reads
 // should fail once the context of Run has ended.
-func (e Engine) NewImport(input io.Reader, options ImportOptions) (*Import, error) {
+func (e Engine) NewImport(in io.Reader, options ImportOptions) (*Import, error) {
 	buffered := int64(maxBufferedBytes)
-	zstdWindow := uint64(zstd.MaxWindowSize)
 	if e.InNode {
 		buffered = limitedBufferedBytes
-		zstdWindow = limitedZstdWindow
 	}
-	lines, err := newLineReader(input, options.Resume, zstdWindow)
-	if err != nil {
-		return nil, err
+	im := &Import{engine: e, options: options, in: bufio.NewReader(in), budget: budget.New("import_buffer", buffered), checkpoint: options.Resume}
+	im.compressed = input.IsCompressed(im.in)
+	return im, nil
+}
+
+// openReader prepares the reading of the input.
+func (im *Import) openReader(ctx context.Context) (err error) {
+	options := input.Options{MaxValue: im.options.MaxValue, MaxZstdWindow: zstd.MaxWindowSize, Terms: im.engine.Terms.Input}
+	if im.engine.InNode {
+		options.MaxZstdWindow = limitedZstdWindow
 	}
-	return &Import{engine: e, options: options, lines: lines, budget: budget.New("import_buffer", buffered), checkpoint: options.Resume}, nil
+	if im.options.KeyField != "" {
+		options.KeyFields = []string{im.options.KeyField}
+		options.Bucket, err = im.readSettings(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	im.reader, err = input.NewReader(im.in, options)
+	if errors.As(err, new(*input.InvalidError)) {
+		return invalid(err)
+	}
+	return err
 }
 
 // IsCompressed reports whether the input is compressed, so that offsets are not positions in it.
-func (im *Import) IsCompressed() bool { return im.lines.compressed }
+func (im *Import) IsCompressed() bool { return im.compressed }
 
 // Progress returns the counts so far. Lines and the failures include those before ImportOptions.Resume.
 func (im *Import) Progress() ImportProgress {
@@ -151,12 +169,8 @@ func (im *Import) Progress() ImportProgress {
 // Run stores all lines. A line that can never be stored is not an error: Progress reports it. Run fails
 // if a line cannot be stored within RetryFor, if no line can be stored, or if reading or saving fails.
 func (im *Import) Run(ctx context.Context) error {
-	if im.options.KeyField != "" {
-		keyOf, err := im.chooseKeyFunc(ctx)
-		if err != nil {
-			return err
-		}
-		im.keyOf = keyOf
+	if err := im.openReader(ctx); err != nil {
+		return err
 	}
 	for {
 		readErr, err := im.importRound(ctx)
@@ -174,8 +188,10 @@ func (im *Import) Run(ctx context.Context) error {
 			return ErrInterrupted
 		case errors.Is(readErr, io.ErrUnexpectedEOF):
 			return errors.New("the compressed input is truncated: get the complete file, and import it again")
+		case errors.As(readErr, new(*input.InvalidError)):
+			return invalid(readErr)
 		case readErr != nil:
-			return fmt.Errorf("read input after line %d: %w", im.lines.line, readErr)
+			return fmt.Errorf("read input after line %d: %w", im.options.Resume.Line+im.reader.Line(), readErr)
 		}
 	}
 }
@@ -183,8 +199,8 @@ func (im *Import) Run(ctx context.Context) error {
 // advanceCheckpoint records that all lines read so far are done, and saves that.
 func (im *Import) advanceCheckpoint() error {
 	im.mu.Lock()
-	im.checkpoint.Offset = im.lines.offset
-	im.checkpoint.Line = im.lines.line
+	im.checkpoint.Offset = im.options.Resume.Offset + im.reader.Offset()
+	im.checkpoint.Line = im.options.Resume.Line + im.reader.Line()
 	im.checkpoint.Sample = cmp.Or(im.checkpoint.Sample, im.sample.Load())
 	im.mu.Unlock()
 	if im.options.SaveCheckpoint == nil {
@@ -193,7 +209,7 @@ func (im *Import) advanceCheckpoint() error {
 	return im.options.SaveCheckpoint(im.checkpoint)
 }
 
-// readRecord reads and parses the next line. If that is blank or invalid, it counts it, and ok is false.
+// readRecord reads and parses the next line. If that is invalid, it counts it, and ok is false.
 // Otherwise the caller must release the record's memory.
 func (im *Import) readRecord(ctx context.Context) (rec record, ok bool, err error) {
 	memory := im.engine.Memory.NewReservation(im.engine.Evict)
@@ -202,35 +218,19 @@ func (im *Import) readRecord(ctx context.Context) (rec record, ok bool, err erro
 			memory.Release()
 		}
 	}()
-	limit := maxLine
-	if im.keyOf != nil {
-		limit = cmp.Or(im.options.MaxValue, maxLine)
-	}
 
-	line, err := im.lines.readLine(ctx, limit, memory)
-	if err != nil && !errors.Is(err, errLongLine) {
+	next, err := im.reader.Next(ctx, memory)
+	im.readOffset.Store(im.options.Resume.Offset + im.reader.Offset())
+	im.blank.Store(im.reader.Blank())
+	if failure, ok := errors.AsType[*input.RecordError](err); ok {
+		im.recordFailure(im.options.Resume.Line+failure.Line, "", failure.Err)
+		return record{}, false, nil
+	}
+	if err != nil {
 		return record{}, false, err
 	}
-	im.readOffset.Store(im.lines.offset)
-	if err != nil {
-		im.recordFailure(im.lines.line, "", err)
-		return record{}, false, nil
-	}
-	if len(bytes.TrimSpace(line)) == 0 {
-		im.blank.Add(1)
-		return record{}, false, nil
-	}
-	rec, err = parseRecord(line, im.keyOf)
-	if errors.Is(err, errNoKey) {
-		err = fmt.Errorf("%w: use %s if each whole line is a value", err, im.engine.Terms.KeyField)
-	}
-	if err != nil {
-		im.recordFailure(im.lines.line, "", err)
-		return record{}, false, nil
-	}
-	rec.line = im.lines.line
-	rec.memory = memory
-	return rec, true, nil
+	next.Line += im.options.Resume.Line
+	return record{Record: next, memory: memory}, true, nil
 }
 
 // importRound reads lines for a while, and returns when all of them are stored or have failed
@@ -254,7 +254,7 @@ func (im *Import) importRound(ctx context.Context) (readErr, err error) {
 		}
 
 		// Lines with the same key must be stored in order, so finish the earlier one first.
-		if sender.keys[rec.key] {
+		if sender.keys[rec.Key] {
 			if err := sender.wait(); err != nil {
 				rec.memory.Release()
 				return nil, err

@@ -14,8 +14,23 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/bulk/input"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 )
+
+// record is a record of the input on its way to the cluster.
+type record struct {
+	input.Record
+	unbatched bool // a batch with this record was rejected, so it is sent alone
+
+	memory *budget.Reservation // empty unless the line is too long for a batch
+}
+
+// needsOwnRequest reports whether the line cannot be part of a batch.
+func (r *record) needsOwnRequest() bool {
+	return r.unbatched || r.Size > maxBatchBytes
+}
 
 // batchSender collects records into batches, and stores up to ImportOptions.Parallel batches
 // concurrently, in no particular order. Its methods must be called from one goroutine.
@@ -45,11 +60,11 @@ func (b *batchSender) add(rec record) {
 		b.flush()
 	}
 	const entryOverhead = 32 // bytes
-	b.keys[rec.key] = true
-	b.keyBytes += len(rec.key) + entryOverhead
-	b.importer.budget.Acquire(rec.size, 0)
+	b.keys[rec.Key] = true
+	b.keyBytes += len(rec.Key) + entryOverhead
+	b.importer.budget.Acquire(rec.Size, 0)
 	b.batch = append(b.batch, rec)
-	b.batchSize += rec.size
+	b.batchSize += rec.Size
 
 	isFull := len(b.batch) == maxBatchLines || b.batchSize >= maxBatchBytes
 	if isFull || rec.needsOwnRequest() || time.Since(b.lastFlush) > maxBatchDelay {
@@ -105,7 +120,7 @@ func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) e
 			return nil
 		}
 		if isFatal(err) {
-			return fmt.Errorf("line %d: %w", records[0].line, err)
+			return fmt.Errorf("line %d: %w", records[0].Line, err)
 		}
 
 		im.retries.Add(int64(len(records)))
@@ -116,7 +131,7 @@ func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) e
 		}
 		delay := nodeRetry.Delay(attempt-lastProgress, err)
 		if time.Now().Add(delay).After(deadline) {
-			return RetryTimeoutError{line: records[0].line, retryFor: im.options.RetryFor, lastErr: err}
+			return RetryTimeoutError{line: records[0].Line, retryFor: im.options.RetryFor, lastErr: err}
 		}
 		_ = pacing.Sleep(ctx, delay) // the loop condition checks ctx
 	}
@@ -181,7 +196,7 @@ func (im *Import) tryStoreIndividually(ctx context.Context, c *client.Client, re
 // machine's clock may be ahead. It fails only if no node responds.
 func (im *Import) learnClusterTime(ctx context.Context, c *client.Client, records []record) error {
 	now := im.engine.now()
-	hasExpired := func(rec record) bool { return len(unexpiredVersions(rec.values, now)) < len(rec.values) }
+	hasExpired := func(rec record) bool { return len(unexpiredVersions(rec.Values, now)) < len(rec.Values) }
 	if im.engine.Now != nil || im.knowsTime.Load() || !slices.ContainsFunc(records, hasExpired) {
 		return nil
 	}
@@ -198,8 +213,8 @@ func (im *Import) dropExpired(records []record) []record {
 	now := im.engine.now()
 	var live []record
 	for _, rec := range records {
-		rec.values = unexpiredVersions(rec.values, now)
-		if len(rec.values) == 0 {
+		rec.Values = unexpiredVersions(rec.Values, now)
+		if len(rec.Values) == 0 {
 			im.expired.Add(1)
 			continue
 		}
@@ -214,12 +229,9 @@ func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []r
 	bucket := im.options.Bucket
 	c = forWrites(c)
 
-	// With a key field, the lines are new values, to which the bucket's TTL applies. Otherwise they
-	// are exported versions, which are restored with their own expiry times.
-	areNewValues := im.options.KeyField != ""
-	if first := records[0]; areNewValues && first.needsOwnRequest() {
-		options.ContentType = first.values[0].ContentType
-		written, err := c.With(options).Put(ctx, bucket, first.key, first.values[0].Data)
+	if first := records[0]; first.IsNew && first.TTL == "" && first.needsOwnRequest() {
+		options.ContentType = first.Values[0].ContentType
+		written, err := c.With(options).Put(ctx, bucket, first.Key, first.Values[0].Data)
 		if err != nil {
 			return nil, err
 		}
@@ -228,11 +240,12 @@ func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []r
 
 	writes := make([]api.Operation, len(records))
 	for i, rec := range records {
-		writes[i].Key = api.Key(rec.key)
-		if areNewValues {
-			writes[i].Value = rec.values[0]
+		writes[i].Key = api.Key(rec.Key)
+		if rec.IsNew {
+			writes[i].TTL = rec.TTL
+			writes[i].Value = rec.Values[0]
 		} else {
-			writes[i].Restore = rec.values
+			writes[i].Restore = rec.Values
 		}
 	}
 	return c.With(options).Batch(ctx, bucket, writes)
@@ -276,15 +289,15 @@ func (im *Import) recordResults(records []record, results []api.Result, requestE
 		switch {
 		case err == nil:
 			im.stored.Add(1)
-			im.storedBytes.Add(int64(dataSize(rec.values)))
-			im.sample.CompareAndSwap(nil, &SampleKey{Key: api.Key(rec.key), Context: results[i].Context, Expires: results[i].Expires})
+			im.storedBytes.Add(int64(dataSize(rec.Values)))
+			im.sample.CompareAndSwap(nil, &SampleKey{Key: api.Key(rec.Key), Context: results[i].Context, Expires: results[i].Expires})
 		case isFatal(err):
 			return records[i:], fatalError{err}
 		case client.IsTemporary(err):
 			remaining = append(remaining, rec)
 			lastErr = err
 		default:
-			im.recordFailure(rec.line, rec.key, err)
+			im.recordFailure(rec.Line, rec.Key, err)
 		}
 	}
 	return remaining, lastErr

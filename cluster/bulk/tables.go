@@ -1,7 +1,6 @@
 package bulk
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,14 +11,9 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
-	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/storage/fields"
 )
-
-// maxItemLine is ten times DynamoDB's limit for an item. A longer line is not parsed as one, which takes
-// many times its size in memory.
-const maxItemLine = 4 << 20
 
 // tableOf returns the schema of the DynamoDB table that a bucket stores, or nil if it is not a table.
 func tableOf(settings api.Bucket) (*schema.Table, error) {
@@ -68,36 +62,6 @@ func (e Engine) reportTableTTL(name string, sourceSettings, targetSettings api.B
 		e.notef("TTL is disabled in table %s, so that no item expires; to enable it, use UpdateTimeToLive with the attribute %q", name, source.TTLAttribute)
 	}
 	return err
-}
-
-// chooseKeyFunc returns how an import with a key field finds the key of a line. In a table, the schema
-// determines it.
-func (im *Import) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
-	field := im.options.KeyField
-	settings, err := im.readSettings(ctx)
-	if err != nil {
-		return nil, err
-	}
-	table, err := tableOf(settings)
-	if err != nil {
-		return nil, err
-	}
-	if table == nil {
-		return func(line []byte) (string, error) { return keyFromJSONField(line, field) }, nil
-	}
-	if partitionKey := table.Key.Names()[0]; field != partitionKey {
-		return nil, invalid(fmt.Errorf("bucket %s is a DynamoDB table: use %s %s, which is its partition key", im.options.Bucket, im.engine.Terms.KeyField, humanize.ShellQuote(partitionKey)))
-	}
-	return func(line []byte) (string, error) {
-		if len(line) > maxItemLine {
-			return "", fmt.Errorf("the line has %d bytes, which is too large for an item", len(line))
-		}
-		key, err := table.StorageKeyOfValue(line)
-		if err != nil {
-			return "", cmp.Or(unmarshalJSON(line, &struct{}{}), err) // a wrong format is the better explanation
-		}
-		return key, nil
-	}, nil
 }
 
 // readSettings returns the settings of the bucket. Like a write, it tries each node in turn for

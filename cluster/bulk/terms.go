@@ -1,5 +1,7 @@
 package bulk
 
+import "github.com/rondodb/rondo/cluster/bulk/input"
+
 // Terms are the words with which errors and warnings refer to options and to other operations, so that
 // their advice fits the interface that the user has.
 type Terms struct {
@@ -35,7 +37,7 @@ type Terms struct {
 	LocalReads    string
 	Salvage       string
 	NewestSibling string
-	KeyField      string
+	Input         input.Terms
 }
 
 // APITerms are the terms for operations that a node runs.
@@ -67,7 +69,7 @@ var APITerms = Terms{
 	LocalReads:    "consistency=local",
 	Salvage:       "salvage=true",
 	NewestSibling: "siblings=newest",
-	KeyField:      "key_field",
+	Input:         input.Terms{Format: "format", KeyField: "key_field", NumberField: "number_field", JSONField: "json_field"},
 }
 
 // nodesDownAdvice says what to do about a lost quorum if no option helps.

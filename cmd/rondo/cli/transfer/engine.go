@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/bulk"
+	"github.com/rondodb/rondo/cluster/bulk/input"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -39,7 +40,7 @@ var commandTerms = bulk.Terms{
 	LocalReads:    "--consistency local",
 	Salvage:       "--salvage",
 	NewestSibling: "--siblings newest",
-	KeyField:      "--key-field",
+	Input:         input.Terms{Format: "--format", KeyField: "--key-field", NumberField: "--number-field", JSONField: "--json-field"},
 }
 
 // newEngine returns an engine that prints its messages to standard error. c may be nil if no node will

@@ -1,4 +1,4 @@
-package bulk
+package input
 
 import (
 	"io"
@@ -10,7 +10,7 @@ import (
 )
 
 func TestLongLines(t *testing.T) {
-	r, err := newLineReader(io.MultiReader(strings.NewReader("a\r\n"), io.LimitReader(zeros{}, maxLine+10), strings.NewReader("\nlast")), Checkpoint{}, limitedZstdWindow)
+	r, err := newLineReader(io.MultiReader(strings.NewReader("a\r\n"), io.LimitReader(zeros{}, maxLine+10), strings.NewReader("\nlast")), 8<<20)
 	require.NoError(t, err)
 	for i, want := range []struct {
 		text string

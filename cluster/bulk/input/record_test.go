@@ -1,4 +1,4 @@
-package bulk
+package input
 
 import (
 	"strings"
@@ -16,7 +16,7 @@ func TestTooManyVersionsAreNotDecoded(t *testing.T) {
 	}
 	rec, err := parseRecord([]byte(`{"key":"k",`+values(api.MaxVersions)), nil)
 	require.NoError(t, err)
-	assert.Len(t, rec.values, api.MaxVersions)
+	assert.Len(t, rec.Values, api.MaxVersions)
 
 	_, err = parseRecord([]byte(`{"key":"k",`+values(api.MaxVersions+1)), nil)
 	assert.ErrorContains(t, err, "at most 100 versions")
@@ -42,7 +42,7 @@ func TestLongFieldsAreNotDecoded(t *testing.T) {
 	assert.ErrorContains(t, err, "a key may have at most 2048")
 
 	longestKey := string(make([]byte, api.MaxKey))
-	rec, err := parseRecord(appendLine(nil, longestKey, []api.Value{{Data: make([]byte, maxFieldText)}}), nil)
+	rec, err := parseRecord([]byte(`{"key":`+string(api.AppendKey(nil, longestKey))+long.Replace(`,"value":"LONG"}`)), nil)
 	require.NoError(t, err)
-	assert.Equal(t, longestKey, rec.key)
+	assert.Equal(t, longestKey, rec.Key)
 }

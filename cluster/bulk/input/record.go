@@ -1,4 +1,4 @@
-package bulk
+package input
 
 import (
 	"bytes"
@@ -10,9 +10,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/humanize"
 )
+
+// ErrorLinePrefix begins the line with which an export that has failed ends.
+const ErrorLinePrefix = `{"error":"export failed: `
 
 // errNoKey is the error for a line that should have the format of an export, but has no key.
 var errNoKey = errors.New(`no "key"`)
@@ -24,37 +26,21 @@ const maxFieldText = 8 * api.MaxKey
 // metadataFields are the fields of a line that are decoded, and hold no values.
 var metadataFields = []string{"key", "content_type", "modified", "expires", "version"}
 
-// record is one parsed line of an import.
-type record struct {
-	line      int64 // line number, from 1
-	key       string
-	values    []api.Value // newest first; at least one
-	size      int64       // estimated memory use, in bytes
-	unbatched bool        // a batch with this record was rejected, so it is sent alone
-
-	memory *budget.Reservation // empty unless the line is too long for a batch
-}
-
-// needsOwnRequest reports whether the line cannot be part of a batch.
-func (r *record) needsOwnRequest() bool {
-	return r.unbatched || r.size > maxBatchBytes
-}
-
 // keyFunc returns the key of a line that is itself the value.
 type keyFunc func(line []byte) (string, error)
 
 // parseRecord parses a line. With keyOf, the whole line is the value. If that is nil, the line
 // must have the format of export. The record refers to the memory of line.
-func parseRecord(line []byte, keyOf keyFunc) (record, error) {
+func parseRecord(line []byte, keyOf keyFunc) (Record, error) {
 	const overhead = 256 // bytes of memory per version, besides the line
-	rec := record{size: int64(len(line)) + overhead}
-	if bytes.HasPrefix(line, []byte(errorLinePrefix)) && keyOf == nil {
+	rec := Record{Size: int64(len(line)) + overhead}
+	if bytes.HasPrefix(line, []byte(ErrorLinePrefix)) && keyOf == nil {
 		return rec, errors.New("the export that wrote this file failed here, so keys are missing: export the bucket again")
 	}
 	if keyOf != nil {
 		key, err := keyOf(line)
-		rec.key = key
-		rec.values = []api.Value{{Data: line, ContentType: "application/json"}}
+		rec.Key = key
+		rec.Values = []api.Value{{Data: line, ContentType: "application/json"}}
 		return rec, err
 	}
 
@@ -68,26 +54,30 @@ func parseRecord(line []byte, keyOf keyFunc) (record, error) {
 	if err := unmarshalJSON(line, &exported); err != nil {
 		return rec, err
 	}
-	rec.key = string(exported.Key)
-	if rec.key == "" {
+	rec.Key = string(exported.Key)
+	if rec.Key == "" {
 		return rec, errNoKey
 	}
 
-	rec.values = exported.Values
-	if rec.values == nil {
+	rec.Values = exported.Values
+	if rec.Values == nil {
 		// A single version has its fields at the top level, next to the key.
-		rec.values = make([]api.Value, 1)
-		if err := rec.values[0].UnmarshalJSON(line); err != nil {
+		rec.Values = make([]api.Value, 1)
+		if err := rec.Values[0].UnmarshalJSON(line); err != nil {
 			return rec, err
 		}
 	}
-	if len(rec.values) == 0 {
+	if len(rec.Values) == 0 {
 		return rec, errors.New(`"values" is empty`)
 	}
-	if size := dataSize(rec.values); size > api.MaxObjectBytes {
+	size := 0
+	for _, value := range rec.Values {
+		size += len(value.Data)
+	}
+	if size > api.MaxObjectBytes {
 		return rec, fmt.Errorf("the values have %d bytes, but a key can hold at most %s", size, humanize.Bytes(api.MaxObjectBytes))
 	}
-	rec.size += overhead * int64(len(rec.values)-1)
+	rec.Size += overhead * int64(len(rec.Values)-1)
 	return withDefaultContentTypes(rec), nil
 }
 
@@ -152,9 +142,9 @@ func unmarshalJSON(line []byte, document any) error {
 }
 
 // withDefaultContentTypes marks values that have no content type as JSON, if they are valid JSON.
-func withDefaultContentTypes(rec record) record {
-	for i := range rec.values {
-		if v := &rec.values[i]; v.ContentType == "" && api.CheckJSON(v.Data) == nil {
+func withDefaultContentTypes(rec Record) Record {
+	for i := range rec.Values {
+		if v := &rec.Values[i]; v.ContentType == "" && api.CheckJSON(v.Data) == nil {
 			v.ContentType = "application/json"
 		}
 	}

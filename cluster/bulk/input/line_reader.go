@@ -1,4 +1,4 @@
-package bulk
+package input
 
 import (
 	"bufio"
@@ -29,20 +29,19 @@ var errLongLine = errors.New("line is longer")
 
 // lineReader reads the lines of an import, and tracks its position for checkpoints.
 type lineReader struct {
-	in         *bufio.Reader
-	compressed bool
-	offset     int64 // uncompressed bytes consumed so far
-	line       int64 // lines consumed so far, and so the number of the last one
+	in     *bufio.Reader
+	offset int64 // uncompressed bytes consumed so far
+	line   int64 // lines consumed so far, and so the number of the last one
 }
 
-// newLineReader returns a reader for an input that is positioned at a checkpoint. It detects and
+// newLineReader returns a reader for an input. It detects and
 // decompresses gzip, and zstd with a window of up to zstdWindow bytes. It skips a byte order mark.
-func newLineReader(in io.Reader, start Checkpoint, zstdWindow uint64) (*lineReader, error) {
-	r := &lineReader{in: bufio.NewReaderSize(in, lineBuffer), offset: start.Offset, line: start.Line}
+func newLineReader(in io.Reader, zstdWindow uint64) (*lineReader, error) {
+	r := &lineReader{in: bufio.NewReaderSize(in, lineBuffer)}
 	magic, _ := r.in.Peek(6) // the next read reports the error
 	for prefix, format := range unsupportedFormats {
 		if bytes.HasPrefix(magic, []byte(prefix)) {
-			return nil, invalid(fmt.Errorf("this is %s: import reads lines of UTF-8, plain or compressed with gzip or zstd", format))
+			return nil, &InvalidError{fmt.Errorf("this is %s: import reads lines of UTF-8, plain or compressed with gzip or zstd", format)}
 		}
 	}
 
@@ -59,7 +58,6 @@ func newLineReader(in io.Reader, start Checkpoint, zstdWindow uint64) (*lineRead
 	}
 	if decompressor != nil {
 		r.in = bufio.NewReaderSize(decompressor, lineBuffer)
-		r.compressed = true
 	}
 
 	const byteOrderMark = "\ufeff"
@@ -68,6 +66,16 @@ func newLineReader(in io.Reader, start Checkpoint, zstdWindow uint64) (*lineRead
 		r.offset += int64(n)
 	}
 	return r, nil
+}
+
+// IsCompressed reports whether an input begins like gzip or zstd. It waits for one byte, and consumes none.
+func IsCompressed(in *bufio.Reader) bool {
+	first, _ := in.Peek(1) // the next read reports the error
+	if string(first) != "\x28" {
+		return string(first) == "\x1f"
+	}
+	magic, _ := in.Peek(2)
+	return string(magic) == "\x28\xb5"
 }
 
 // unsupportedFormats maps magic numbers to the names of formats that import cannot read.
@@ -103,7 +111,7 @@ func (r *lineReader) readLine(ctx context.Context, limit int, memory *budget.Res
 		case size > maxWithEnding:
 			chunks = nil
 			memory.Release()
-		case size > maxBatchBytes:
+		case size > LargeRecord:
 			if err := memory.Add(ctx, lineCopies*int64(size-reserved)); err != nil {
 				return nil, err
 			}
