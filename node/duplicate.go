@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/rondodb/rondo/internal/atomicfile"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
 // A copy of a data directory has the ID of its original. This file keeps a second process with one ID
@@ -61,7 +61,7 @@ func writeMarker(path, text string) error {
 		return err
 	}
 	_, err = file.WriteString(text)
-	return errors.Join(err, file.Sync(), file.Close(), disk.SyncDir(filepath.Dir(path)))
+	return errors.Join(err, file.Sync(), file.Close(), atomicfile.SyncDir(filepath.Dir(path)))
 }
 
 // checkNotDuplicate returns an error if a data directory has a duplicateFile.

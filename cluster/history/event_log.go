@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/atomicfile"
 )
 
 const (
@@ -292,22 +293,17 @@ func (l *eventLog) write(lines []byte, rewrite bool) error {
 			return err
 		}
 	}
-	if !rewrite {
-		return writeAndSync(l.path, os.O_APPEND, lines)
+	if rewrite {
+		return atomicfile.Write(l.path, func(file *os.File) error {
+			_, err := file.Write(lines)
+			return err
+		})
 	}
-	temporary := l.path + ".tmp"
-	if err := writeAndSync(temporary, os.O_TRUNC, lines); err != nil {
-		return err
-	}
-	return os.Rename(temporary, l.path)
-}
-
-func writeAndSync(path string, flags int, content []byte) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|flags, 0o600)
+	file, err := os.OpenFile(l.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
-	if _, err := file.Write(content); err != nil {
+	if _, err := file.Write(lines); err != nil {
 		return errors.Join(err, file.Close())
 	}
 	return errors.Join(file.Sync(), file.Close())

@@ -26,9 +26,10 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
+
+	"github.com/rondodb/rondo/internal/atomicfile"
 )
 
 const (
@@ -103,20 +104,13 @@ func (s *Secret) Replace(text []byte) error {
 }
 
 // createSecretFile writes a new secret to a file that must not exist. No reader ever sees a part of it.
-func createSecretFile(path string) (err error) {
-	temp, err := os.CreateTemp(filepath.Dir(path), ".secret-") // with mode 0600
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.Remove(temp.Name())) }()
+func createSecretFile(path string) error {
 	text := make([]byte, lineBytes)
 	rand.Read(text) // never fails
-	_, err = fmt.Fprintf(temp, "%x\n", text)
-	err = errors.Join(err, temp.Sync(), temp.Close())
-	if err != nil {
+	return atomicfile.Create(path, func(file *os.File) error {
+		_, err := fmt.Fprintf(file, "%x\n", text)
 		return err
-	}
-	return os.Link(temp.Name(), path) // fails if another node was faster
+	})
 }
 
 func parseSecretFile(text []byte) ([]*derivedKeys, error) {

@@ -12,16 +12,14 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/internal/atomicfile"
 )
 
 // Dir is a Store in a local directory. Its files are readable only by their owner.
 type Dir string
 
-const (
-	tempPrefix   = ".rondo-part-" // starts the name of a file that is being written
-	staleTempAge = time.Hour      // after this time, the writer of such a file is presumed dead
-)
+// staleTempAge is the age of a temporary file at which its writer is presumed dead.
+const staleTempAge = time.Hour
 
 func (d Dir) path(name string) string {
 	return filepath.Join(string(d), filepath.FromSlash(name))
@@ -44,15 +42,11 @@ func (d Dir) Put(_ context.Context, name string, data []byte) error {
 		inheritOwner(subdir, d.path("backups")) // d itself may belong to root, and be writable by a group
 	}
 
-	temp, err := os.CreateTemp(subdir, tempPrefix+"*") // with mode 0600
-	if err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
-	}
-	inheritOwner(temp.Name(), subdir)
-	if err := writeSyncAndRename(temp, data, path); err != nil {
-		return fmt.Errorf("write %s: %w", name, errors.Join(err, os.Remove(temp.Name())))
-	}
-	return syncDir(subdir)
+	return atomicfile.Write(path, func(file *os.File) error {
+		inheritOwner(file.Name(), subdir)
+		_, err := file.Write(data)
+		return err
+	})
 }
 
 // Get reads a file.
@@ -92,7 +86,7 @@ func (d Dir) List(_ context.Context, dir string) ([]File, error) {
 		case err != nil:
 			return nil, fmt.Errorf("list backups: %w", err)
 		case info.IsDir():
-		case !strings.HasPrefix(entry.Name(), tempPrefix):
+		case !strings.HasPrefix(entry.Name(), atomicfile.TempPrefix):
 			files = append(files, File{Name: name, Size: info.Size(), Modified: info.ModTime()})
 		default:
 			temporary = append(temporary, File{Name: name, Modified: info.ModTime()})
@@ -112,14 +106,6 @@ func (d Dir) List(_ context.Context, dir string) ([]File, error) {
 func (d Dir) Remove(_ context.Context, name string) error {
 	if err := os.Remove(d.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove old file: %w", err)
-	}
-	return nil
-}
-
-// syncDir makes the entries of a directory survive a power failure.
-func syncDir(path string) error {
-	if err := disk.SyncDir(path); err != nil {
-		return fmt.Errorf("sync directory: %w", err)
 	}
 	return nil
 }

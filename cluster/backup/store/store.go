@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/rondodb/rondo/internal/atomicfile"
 )
 
 // ErrNotFound is returned by Get for a file that does not exist.
@@ -78,18 +80,6 @@ func Open(location string, env func(string) (string, bool)) (Store, error) {
 	return nil, fmt.Errorf("%q: %s", location, validForms)
 }
 
-// writeSyncAndRename writes data to a temporary file, syncs it, and renames it to path. It always
-// closes temp.
-func writeSyncAndRename(temp *os.File, data []byte, path string) error {
-	if _, err := temp.Write(data); err != nil {
-		return errors.Join(err, temp.Close())
-	}
-	if err := errors.Join(temp.Sync(), temp.Close()); err != nil {
-		return err
-	}
-	return os.Rename(temp.Name(), path)
-}
-
 // ensureDir durably creates a directory unless it exists. Its parent must exist.
 func ensureDir(path string) (isNew bool, err error) {
 	err = os.Mkdir(path, 0o700)
@@ -99,5 +89,5 @@ func ensureDir(path string) (isNew bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("create directory: %w", err)
 	}
-	return true, syncDir(filepath.Dir(path))
+	return true, atomicfile.SyncDir(filepath.Dir(path))
 }

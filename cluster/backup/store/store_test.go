@@ -15,6 +15,8 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/atomicfile"
 )
 
 func noEnv(string) (string, bool) { return "", false }
@@ -96,7 +98,7 @@ func TestStores(t *testing.T) {
 func TestStaleTempFile(t *testing.T) {
 	s := Dir(filepath.Join(t.TempDir(), "new"))
 	require.NoError(t, s.Put(t.Context(), "data/a", []byte("a")))
-	part := s.path("data/" + tempPrefix + "1")
+	part := s.path("data/" + atomicfile.TempPrefix + "1")
 	require.NoError(t, os.WriteFile(part, []byte("half"), 0o600))
 	for _, age := range []time.Duration{0, staleTempAge + time.Hour} {
 		then := time.Now().Add(-age)

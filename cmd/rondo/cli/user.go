@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/atomicfile"
 )
 
 const userHelp = `Manage users and their permissions.
@@ -218,26 +218,26 @@ func issuePassword(s *shell.Session, savePath string, generate func() (*api.User
 // generateAndSavePassword generates a password and replaces the file at path with it. If generate
 // fails, the file is unchanged.
 func generateAndSavePassword(s *shell.Session, path string, generate func() (*api.User, error)) error {
-	// Create the file first, so that a bad path does not waste a password.
-	temp, err := os.CreateTemp(filepath.Dir(path), ".rondo-") // with mode 0600
-	if err != nil {
+	var user *api.User
+	isWritable := false
+	// Generate it once the file is open, so that a bad path does not waste a password.
+	err := atomicfile.Write(path, func(file *os.File) error {
+		isWritable = true
+		generated, err := generate()
+		if err != nil {
+			return err
+		}
+		user = generated
+		_, err = file.WriteString(user.Password + "\n")
+		return err
+	})
+	switch {
+	case !isWritable:
 		return shell.UsageError(fmt.Errorf("write the password: %w", err))
-	}
-	user, err := generate()
-	if err != nil {
-		return errors.Join(err, temp.Close(), os.Remove(temp.Name()))
-	}
-
-	passwordLost := func(cause error) error {
-		cause = errors.Join(cause, os.Remove(temp.Name()))
-		return fmt.Errorf("the password was generated but could not be saved: run %s: %w", shell.Command("rondo user password", "", user.Name), cause)
-	}
-	_, writeErr := temp.WriteString(user.Password + "\n")
-	if err := errors.Join(writeErr, temp.Sync(), temp.Close()); err != nil {
-		return passwordLost(err)
-	}
-	if err := os.Rename(temp.Name(), path); err != nil {
-		return passwordLost(err)
+	case user == nil:
+		return err
+	case err != nil:
+		return fmt.Errorf("the password was generated but could not be saved: run %s: %w", shell.Command("rondo user password", "", user.Name), err)
 	}
 
 	warnUnreachable(s, user.Unreachable)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rondodb/rondo/internal/atomicfile"
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
@@ -17,7 +18,7 @@ import (
 const (
 	lockName     = "LOCK"
 	identityName = "node.json"
-	tempSuffix   = ".tmp"
+	tempSuffix   = ".tmp" // of a node.json that an earlier version did not finish
 )
 
 const (
@@ -108,7 +109,7 @@ func createIfMissing(path string) error {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return err
 	}
-	return disk.SyncDir(filepath.Dir(path))
+	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
 // loadIdentity reads the identity under the lock, or creates one for a new directory.

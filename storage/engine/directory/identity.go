@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/internal/atomicfile"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/disk"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -176,7 +177,7 @@ func checkEmpty(path string) error {
 	}
 	for _, entry := range entries {
 		if strings.HasPrefix(entry.Name(), ".") {
-			continue // such as .gitkeep, .DS_Store or a volume's .snapshot; a node has no hidden files
+			continue // such as .gitkeep, .DS_Store or a volume's .snapshot, or an unfinished node.json
 		}
 		switch entry.Name() {
 		case lockName, identityName + tempSuffix, "lost+found":
@@ -190,34 +191,13 @@ func checkEmpty(path string) error {
 // writeIdentity replaces node.json atomically, and sets identity.FileID. The file is on disk when it
 // returns.
 func (d *Directory) writeIdentity(identity *Identity) error {
-	path := filepath.Join(d.Path, identityName)
-	tempPath := path + tempSuffix
-	if err := os.Remove(tempPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	file, err := os.OpenFile(tempPath, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	writeErr := encodeAndSync(file, identity)
-	if err := errors.Join(writeErr, file.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tempPath, path); err != nil {
-		return err
-	}
-	return disk.SyncDir(d.Path)
-}
-
-func encodeAndSync(file *os.File, identity *Identity) (err error) {
-	identity.FileID, err = disk.FileIDOf(file)
-	if err != nil {
-		return err
-	}
-	encoder := json.NewEncoder(file)
-	encoder.SetIndent("", "  ")
-	if err := encoder.Encode(identity); err != nil {
-		return err
-	}
-	return file.Sync()
+	return atomicfile.Write(filepath.Join(d.Path, identityName), func(file *os.File) (err error) {
+		identity.FileID, err = disk.FileIDOf(file)
+		if err != nil {
+			return err
+		}
+		encoder := json.NewEncoder(file)
+		encoder.SetIndent("", "  ")
+		return encoder.Encode(identity)
+	})
 }

@@ -18,9 +18,6 @@ func inode(fs.FileInfo) uint64 { return 0 }
 // OpenFileLimit returns a conservative guess of how many files the process may open.
 func OpenFileLimit() (int, error) { return 1 << 12, nil }
 
-// SyncDir does nothing, because directories cannot be synced here.
-func SyncDir(string) error { return nil }
-
 func syncOpenDir(*os.File) error { return nil }
 
 // hasOtherLinks assumes that a file has other hard links, because they cannot be counted here.

@@ -66,14 +66,5 @@ func OpenFileLimit() (int, error) {
 	return int(min(uint64(limit.Cur), 1<<30)), nil
 }
 
-// SyncDir syncs the entries of a directory.
-func SyncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(syncOpenDir(f), f.Close())
-}
-
 // syncOpenDir syncs the entries of an open directory.
 func syncOpenDir(dir *os.File) error { return dir.Sync() }
