@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -51,4 +52,17 @@ func CheckJSON(b []byte) error {
 // It is internal to Rondo, and may change in any release.
 func HasLineBreak(b []byte) bool {
 	return bytes.IndexByte(b, '\n') >= 0 || bytes.IndexByte(b, '\r') >= 0
+}
+
+// AppendJSONLine appends JSON that has passed CheckJSON. If it has line breaks, all its white space is
+// removed.
+//
+// It is internal to Rondo, and may change in any release.
+func AppendJSONLine(dst, value []byte) []byte {
+	if !HasLineBreak(value) {
+		return append(dst, value...)
+	}
+	line := bytes.NewBuffer(dst)
+	_ = json.Compact(line, value) // cannot fail for valid JSON
+	return line.Bytes()
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // Value is one version of a key. In JSON, its bytes are in the field "value" if they are JSON or
-// text, and in "base64" otherwise. For JSON with line breaks, a watch stream sends both, and
+// text, and in "base64" otherwise. In a stream of lines, JSON with line breaks has both, and
 // "base64" is exact.
 type Value struct {
 	Data        []byte // as written
@@ -65,6 +65,9 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 	switch {
 	case encoded != nil:
 		v.Data, err = decodeBase64(encoded)
+		if err == nil && value != nil {
+			err = v.reconcile(value)
+		}
 	case value == nil:
 		return errors.New(`a version has either "value" or "base64"`)
 	case !IsJSON(v.ContentType) && !utf8.Valid(value):
@@ -81,6 +84,24 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 		v.Data = []byte(text)
 	}
 	return err
+}
+
+// reconcile compares the field "value" with v.Data, which is from "base64". Whoever edits a line changes
+// "value" and overlooks its copy, so the copy counts only while the two differ in nothing but white space.
+func (v *Value) reconcile(value []byte) error {
+	if string(bytes.TrimSpace(value)) == "null" { // what jq and generated clients write for a missing field
+		return nil
+	}
+	var exact, shown bytes.Buffer
+	isJSON := v.embedsJSON() && json.Compact(&exact, v.Data) == nil && json.Compact(&shown, value) == nil
+	switch {
+	case isJSON && bytes.Equal(exact.Bytes(), shown.Bytes()):
+		return nil
+	case isJSON && HasLineBreak(v.Data):
+		v.Data = bytes.Clone(value)
+		return nil
+	}
+	return errors.New(`"base64" is not a copy of "value": remove the one that should not be stored`)
 }
 
 // unquote returns the content of a valid JSON string, or nil for null. Unless the string has escapes, the
@@ -108,11 +129,20 @@ func (v *Value) embedsJSON() bool {
 //
 // It is internal to Rondo, and may change in any release.
 func AppendVersion(dst []byte, v Value) []byte {
+	return appendData(appendMetadata(dst, v), v)
+}
+
+func appendMetadata(dst []byte, v Value) []byte {
 	dst = AppendString(append(dst, `"content_type":`...), v.ContentType)
-	if !v.Expires.IsZero() {
-		dst = append(dst, `,"expires":"`...)
-		dst = append(v.Expires.UTC().AppendFormat(dst, time.RFC3339Nano), '"')
+	if v.Expires.IsZero() {
+		return dst
 	}
+	dst = append(dst, `,"expires":"`...)
+	return append(v.Expires.UTC().AppendFormat(dst, time.RFC3339Nano), '"')
+}
+
+// appendData appends a comma and the one field that holds the exact bytes.
+func appendData(dst []byte, v Value) []byte {
 	switch {
 	case v.embedsJSON() && !HasLineBreak(v.Data) && CheckJSON(v.Data) == nil:
 		return append(append(dst, `,"value":`...), v.Data...)
@@ -170,27 +200,49 @@ func appendBase64Field(dst, data []byte) []byte {
 	return append(base64.StdEncoding.AppendEncode(dst, data), '"')
 }
 
-// AppendSavedVersion is AppendVersion for exports, backups and restores, which also keep the revision.
+// AppendSavedVersion is AppendVersion for backups and restores, which also keep the revision.
 //
 // It is internal to Rondo, and may change in any release.
 func AppendSavedVersion(dst []byte, v Value) []byte {
-	if v.Revision() != 0 {
-		dst = AppendString(append(dst, `"version":`...), v.Version)
-		dst = append(dst, ',')
+	return AppendVersion(appendRevision(dst, v), v)
+}
+
+// AppendReadableVersion is AppendSavedVersion for output that people and tools such as jq read: JSON
+// with line breaks also has "value".
+//
+// It is internal to Rondo, and may change in any release.
+func AppendReadableVersion(dst []byte, v Value) []byte {
+	dst = appendMetadata(appendRevision(dst, v), v)
+	if v.embedsJSON() && HasLineBreak(v.Data) && CheckJSON(v.Data) == nil {
+		dst = AppendJSONLine(append(dst, `,"value":`...), v.Data)
 	}
-	return AppendVersion(dst, v)
+	return appendData(dst, v)
+}
+
+func appendRevision(dst []byte, v Value) []byte {
+	if v.Revision() == 0 {
+		return dst
+	}
+	return append(AppendString(append(dst, `"version":`...), v.Version), ',')
 }
 
 // AppendVersions appends a list of versions, each as AppendSavedVersion does.
 //
 // It is internal to Rondo, and may change in any release.
 func AppendVersions(dst []byte, versions []Value) []byte {
+	return AppendVersionsWith(dst, versions, AppendSavedVersion)
+}
+
+// AppendVersionsWith appends a list of versions, whose fields appendFields writes.
+//
+// It is internal to Rondo, and may change in any release.
+func AppendVersionsWith(dst []byte, versions []Value, appendFields func([]byte, Value) []byte) []byte {
 	dst = append(GrowForVersions(dst, versions), '[')
 	for i, v := range versions {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = append(AppendSavedVersion(append(dst, '{'), v), '}')
+		dst = append(appendFields(append(dst, '{'), v), '}')
 	}
 	return append(dst, ']')
 }

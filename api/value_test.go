@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 	"unicode/utf8"
@@ -125,4 +126,31 @@ func TestUndecodableKeysAreRejected(t *testing.T) {
 	err := json.Unmarshal([]byte(`"\ufffd"`), &k)
 	require.NoError(t, err)
 	assert.Equal(t, Key("\uFFFD"), k)
+}
+
+func TestJSONWithLineBreaksIsReadableAndExact(t *testing.T) {
+	stored := Value{Data: []byte("{\r\n  \"n\": 1.50\n}\n"), ContentType: "application/json"}
+	line := "{" + string(AppendReadableVersion(nil, stored)) + "}"
+	assert.Contains(t, line, `"value":{"n":1.50},"base64":"`)
+	assert.NotContains(t, string(AppendSavedVersion(nil, stored)), `"value"`, "backups hash this form")
+
+	for shown, want := range map[string]string{
+		`{"n":1.50}`:    string(stored.Data),
+		` {"n": 1.50} `: string(stored.Data),
+		`null`:          string(stored.Data),
+		`{"n":2}`:       `{"n":2}`,
+	} {
+		var got Value
+		require.NoError(t, json.Unmarshal([]byte(strings.Replace(line, `{"n":1.50}`, shown, 1)), &got), shown)
+		assert.Equal(t, want, string(got.Data), shown)
+	}
+}
+
+func TestValueThatContradictsBase64IsRejected(t *testing.T) {
+	for _, in := range []string{
+		`{"value":1,"base64":"Mg=="}`,
+		`{"value":{"n":1},"base64":"/wA=","content_type":"image/png"}`,
+	} {
+		assert.ErrorContains(t, json.Unmarshal([]byte(in), new(Value)), `"base64" is not a copy of "value"`, in)
+	}
 }

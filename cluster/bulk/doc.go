@@ -25,6 +25,7 @@
 //	backup_changes.go   finds the keys that a backup must read
 //	restore_damage.go   explains the damaged files that a restore has met
 //	location.go         deletes, keeps and holds backups
+//	export_stream.go    keeps a cut-off export from looking complete
 //	import_batches.go   the batches and retries of an import
 //	input/              reads the records of an import
 //	checkpoint.go       where an import resumes

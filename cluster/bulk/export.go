@@ -21,6 +21,10 @@ const exportAttempts = 6
 // exportBuffer is the size in bytes up to which an export combines lines into one write.
 const exportBuffer = 256 << 10
 
+// maxReadableBytes is the size of a key's values up to which a line may hold them twice, as "value" and as
+// "base64". A longer line could exceed what an import accepts.
+const maxReadableBytes = 40 << 20
+
 // What an export does with a key that has siblings.
 const (
 	AllSiblings    = "all"
@@ -41,7 +45,7 @@ type ExportOptions struct {
 	Siblings   string // "" means AllSiblings
 	Level      string // consistency level; "" means CompleteLevel; must be "" with Salvage
 	Salvage    bool   // read all live replicas, without a quorum
-	ValuesOnly bool   // write one value per line, and skip those that are not single-line JSON
+	ValuesOnly bool   // write one value per line, and skip those that are not JSON
 }
 
 // ExportProgress counts what an export has written.
@@ -109,7 +113,7 @@ func (e *Export) Run(ctx context.Context, w io.Writer) error {
 func (e *Export) CheckComplete() error {
 	var skipped error
 	if e.skippedValues > 0 {
-		skipped = fmt.Errorf("skipped %s: not single-line JSON; the first has the key %s", humanize.Plural(e.skippedValues, "value"), e.firstSkippedKey)
+		skipped = fmt.Errorf("skipped %s: not JSON; the first has the key %s", humanize.Plural(e.skippedValues, "value"), e.firstSkippedKey)
 	}
 	if len(e.missingPartitions) > 0 {
 		missing := fmt.Errorf("%w: %s", ErrIncomplete, describeMissingPartitions(e.missingPartitions))
@@ -170,12 +174,11 @@ func (e *Export) writeKey(out *bufio.Writer, object *api.Object) error {
 	return err
 }
 
-// appendValues appends each value as a line. It skips and counts values that are not single-line
-// JSON.
+// appendValues appends each value as a line. It skips and counts values that are not JSON.
 func (e *Export) appendValues(lines []byte, key string, values []api.Value) []byte {
 	for _, value := range values {
-		if api.IsJSON(value.ContentType) && !api.HasLineBreak(value.Data) {
-			lines = append(lines, value.Data...)
+		if api.IsJSON(value.ContentType) && api.CheckJSON(value.Data) == nil {
+			lines = api.AppendJSONLine(lines, value.Data)
 			lines = append(lines, '\n')
 			continue
 		}
@@ -199,10 +202,14 @@ func appendLine(b []byte, key string, values []api.Value) []byte {
 	b = append(b, `{"key":`...)
 	b = api.AppendKey(b, key)
 	b = append(b, ',')
+	appendFields := api.AppendReadableVersion
+	if dataSize(values) > maxReadableBytes {
+		appendFields = api.AppendSavedVersion
+	}
 	if len(values) == 1 {
-		b = api.AppendSavedVersion(api.GrowForVersions(b, values), values[0])
+		b = appendFields(api.GrowForVersions(b, values), values[0])
 	} else {
-		b = api.AppendVersions(append(b, `"values":`...), values)
+		b = api.AppendVersionsWith(append(b, `"values":`...), values, appendFields)
 	}
 	return append(b, '}', '\n')
 }

@@ -14,6 +14,9 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 )
 
+// exportWrite is how many bytes an export hands to the network at a time.
+const exportWrite = 256 << 10
+
 // ExportQuery holds the parameters of an export, apart from Call.Prefix.
 type ExportQuery struct {
 	level    request.Level
@@ -53,7 +56,11 @@ func (h *Handlers) Export(c *call.Call, query ExportQuery) error {
 	out := c.NewLineStream(ctx)
 	defer out.Close()
 
-	err := exportKeys(ctx, c, engine, query, out)
+	lines := bulk.NewExportStream(out, exportWrite)
+	err := exportKeys(ctx, c, engine, query, lines)
+	if err == nil {
+		err = lines.End(nil)
+	}
 	if err == nil {
 		out.Begin() // there may have been no keys
 		return nil
@@ -71,7 +78,7 @@ func (h *Handlers) Export(c *call.Call, query ExportQuery) error {
 		cause = failure.Detail // other details name the key that the export could not represent
 	}
 	c.Logger().Warn("export failed", "error", cause)
-	_, _ = out.Write(bulk.ErrorLine(failure.Detail)) // the abort reports the failure in any case
+	_ = lines.End(bulk.ErrorLine(failure.Detail)) // the abort reports the failure in any case
 	panic(http.ErrAbortHandler)
 }
 

@@ -95,18 +95,13 @@ func objectJSONLine(object *api.Object) string {
 	line = api.AppendKey(line, string(object.Key))
 	line = append(line, `,"context":`...)
 	line = api.AppendString(line, object.Context)
-	line = append(line, `,"values":[`...)
-	for i, value := range object.Values {
-		if i > 0 {
-			line = append(line, ',')
-		}
-		line = append(line, '{')
-		line = api.AppendVersion(line, value)
-		line = append(line, `,"modified":"`...)
-		line = value.Modified.UTC().AppendFormat(line, time.RFC3339Nano)
-		line = append(line, `"}`...)
-	}
-	return string(line) + "]}\n"
+	line = append(line, `,"values":`...)
+	line = api.AppendVersionsWith(line, object.Values, func(fields []byte, value api.Value) []byte {
+		fields = api.AppendReadableVersion(fields, value)
+		fields = append(fields, `,"modified":`...)
+		return api.AppendString(fields, value.Modified.UTC().Format(time.RFC3339Nano))
+	})
+	return string(line) + "}\n"
 }
 
 // deleteMany deletes several keys in batches. A key that fails does not stop the others.

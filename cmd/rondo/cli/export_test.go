@@ -137,3 +137,38 @@ func TestExportLeavesNoPartialFile(t *testing.T) {
 	require.NoError(t, err)
 	assert.Empty(t, left)
 }
+
+func TestJSONWithLineBreaksIsJSONInEveryOutput(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	rondo(t, f, "{\r\n  \"n\": 1\n}\n", "put", "b", "indented", "-")
+	rondo(t, f, "{\"n\":1}\n", "put", "b", "echo", "-")
+
+	out, stderr, code := rondo(t, f, "", "export", "b", "--values-only")
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Equal(t, "{\"n\":1}\n{\"n\":1}\n", out)
+	for _, command := range []string{"export b", "get b indented echo -o json"} {
+		out, _, _ := rondo(t, f, "", strings.Fields(command)...)
+		assert.Equal(t, 2, strings.Count(out, `"value":{"n":1},"base64":`), "%s: %s", command, out)
+	}
+}
+
+func TestExportRefusesNamesOfOtherFormats(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	rondo(t, f, "", "put", "b", "k", "1")
+	dir := t.TempDir()
+	for _, name := range []string{"out.csv", "OUT.TSV", "out.Csv.GZ", "out.xlsx", "out.tsv.zst", "out.ndjson.xz"} {
+		_, stderr, code := rondo(t, f, "", "export", "b", filepath.Join(dir, name))
+		assert.Equal(t, shell.ExitUsage, code, name)
+		assert.Contains(t, stderr, "export writes JSON Lines", name)
+		assert.NoFileExists(t, filepath.Join(dir, name))
+	}
+	for name, start := range map[string]string{"out.json": `{"key"`, "csv": `{"key"`, "OUT.JSON.GZ": "\x1f\x8b"} {
+		_, stderr, code := rondo(t, f, "", "export", "b", filepath.Join(dir, name))
+		require.Equal(t, shell.ExitOK, code, stderr)
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		require.NoError(t, err)
+		assert.Equal(t, start, string(data[:len(start)]), name)
+	}
+}

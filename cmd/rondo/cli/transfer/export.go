@@ -1,6 +1,8 @@
 package transfer
 
 import (
+	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -8,6 +10,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -22,8 +25,8 @@ file or to standard output. "rondo import" reads this format.
 
 JSON values are embedded exactly as they are stored:
 {"key":"k","content_type":"application/json","value":…}. Deleted keys are
-omitted. With --values-only, each line is just one value, which must be JSON
-without line breaks.
+omitted. If a value has line breaks, "value" is compact, and "base64" has the
+exact bytes. With --values-only, each line is just one value, which must be JSON.
 
 If a majority of the nodes is lost, or the node is fenced, --salvage exports the
 data of all live replicas, even from a linearizable bucket. Acknowledged writes
@@ -31,13 +34,17 @@ may be missing, and deleted keys may reappear. If partitions have no live and
 intact replica, it saves everything else, names them, and exits with an error.
 
 A FILE that ends in .gz or .zst is compressed. The file is created atomically,
-when the export is complete. On standard output, an export that fails midway
-ends with a line that an import rejects, except with --values-only.
+when the export is complete. A name that promises another format, such as .csv,
+is refused. On standard output, an export that fails or is killed midway ends
+with a line that an import rejects.
 
 For all fields of a line, see docs/api/export.md.`
 
 const exportExamples = `  rondo export packages packages.ndjson.gz
   rondo export carts --prefix al --values-only | jq .items`
+
+// atomicPipeWrite is PIPE_BUF of Linux: the bytes that a pipe takes whole or not at all.
+const atomicPipeWrite = 4096
 
 // NewExportCommand returns the command "rondo export".
 func NewExportCommand(s *shell.Session) *cobra.Command {
@@ -65,6 +72,9 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 		if !slices.Contains([]string{bulk.AllSiblings, bulk.NewestSibling, bulk.FailOnSiblings}, options.Siblings) {
 			return shell.UsageError(fmt.Errorf("--siblings %s: use all, newest or fail", options.Siblings))
 		}
+		if err := checkExportName(fileArgument(args)); err != nil {
+			return shell.UsageError(err)
+		}
 		ctx, stop := shell.CancelOnInterrupt(cmd.Context(), 0)
 		defer stop()
 		options.Bucket = args[0]
@@ -82,6 +92,22 @@ func fileArgument(args []string) string {
 	return args[1]
 }
 
+// otherFormats are the file extensions that promise something other than NDJSON, plain or compressed
+// with gzip or zstd.
+var otherFormats = strings.Fields(".csv .tsv .tab .psv .xls .xlsx .xlsm .ods .numbers .parquet .avro .orc .arrow .bson .ion .xml .html .yaml .yml .toml .sql .sqlite .pdf .zip .7z .rar .tar .tgz .bz2 .xz .lz4 .br")
+
+// checkExportName refuses a file name that would mislead people and programs about the content.
+func checkExportName(path string) error {
+	name := strings.ToLower(path)
+	for _, compressed := range []string{".gz", ".gzip", ".zst", ".zstd"} {
+		name = strings.TrimSuffix(name, compressed)
+	}
+	if extension := filepath.Ext(name); slices.Contains(otherFormats, extension) {
+		return fmt.Errorf("export writes JSON Lines, not %s: use a name that ends in .ndjson, .ndjson.gz or .ndjson.zst; for a table, convert the output of --values-only, as with mlr --ijsonl --ocsv unsparsify", extension)
+	}
+	return nil
+}
+
 // exportFile exports a bucket to path, or to standard output if path is "-", and reports the
 // result.
 func exportFile(ctx context.Context, s *shell.Session, options bulk.ExportOptions, path string) error {
@@ -93,7 +119,7 @@ func exportFile(ctx context.Context, s *shell.Session, options bulk.ExportOption
 
 	job := newEngine(s, c).NewExport(options)
 	write := func(w io.Writer) error {
-		if err := exportCompressed(ctx, job, filepath.Ext(path), w); err != nil {
+		if err := exportCompressed(ctx, job, strings.ToLower(filepath.Ext(path)), w); err != nil {
 			return err
 		}
 		if job.Progress().Keys == 0 && job.CheckComplete() == nil {
@@ -113,11 +139,9 @@ func exportFile(ctx context.Context, s *shell.Session, options bulk.ExportOption
 		if s.IsInteractive() {
 			out = &shell.Printer{Session: s}
 		}
-		err = write(out)
-		if err != nil && job.Progress().Keys > 0 && !options.ValuesOnly {
-			// Without this line, an import would take the output for complete.
-			_, _ = out.Write(bulk.ErrorLine(err.Error())) // the exit code reports the failure in any case
-		}
+		lines := bulk.NewExportStream(out, atomicPipeWrite)
+		err = write(lines)
+		err = cmp.Or(err, lines.End(lastLine(job, options, err)))
 	} else {
 		err = shell.WriteFileAtomically(path, write)
 	}
@@ -135,6 +159,18 @@ func exportFile(ctx context.Context, s *shell.Session, options bulk.ExportOption
 		return shell.ErrorWithExitCode(shell.ExitFailure, err, "export without --values-only")
 	}
 	return err
+}
+
+// lastLine returns what keeps an import from taking the output of a failed export for complete.
+func lastLine(job *bulk.Export, options bulk.ExportOptions, err error) []byte {
+	if err == nil || job.Progress().Keys == 0 {
+		return nil
+	}
+	line := bulk.ErrorLine(err.Error())
+	if options.ValuesOnly {
+		return bytes.TrimSuffix(line, []byte("}\n")) // valid JSON would be taken for a value
+	}
+	return line
 }
 
 // exportCompressed runs an export, with the compression that the file extension implies.
@@ -156,9 +192,9 @@ func exportCompressed(ctx context.Context, job *bulk.Export, extension string, w
 // none.
 func newCompressor(w io.Writer, extension string) (io.WriteCloser, error) {
 	switch extension {
-	case ".gz":
+	case ".gz", ".gzip":
 		return gzip.NewWriter(w), nil
-	case ".zst":
+	case ".zst", ".zstd":
 		return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
 	}
 	return nil, nil
