@@ -9,8 +9,8 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
-// TestLargePartitionCounts computes the table in docs/operations/large-clusters.md, and checks the
-// advice that the page draws from it.
+// TestLargePartitionCounts computes how evenly each partition count spreads the data, and checks the
+// advice in docs/operations/capacity.md#large-clusters.
 func TestLargePartitionCounts(t *testing.T) {
 	effort.Require(t, effort.Full)
 	const n = 3

@@ -25,8 +25,7 @@ func TestProvisioningGuide(t *testing.T) {
 			effort.Missing(t, tool+" is not installed")
 		}
 	}
-	const guide = "../../../docs/operations/provisioning.md"
-	const usersGuide = "../../../docs/operations/authentication.md"
+	const guide = "../../../docs/operations/authentication.md"
 	dir := t.TempDir()
 	run := func(url string, blocks ...string) string {
 		t.Helper()
@@ -52,11 +51,11 @@ func TestProvisioningGuide(t *testing.T) {
 	logIn := code(after(t, guide, "## Log in"), "sh")
 	run(first, logIn)
 
-	defineAPI := code(after(t, usersGuide, "## Authenticate as the administrator"), "sh")
+	defineAPI := code(after(t, guide, "## Authenticate as the administrator"), "sh")
 	run(first, defineAPI,
-		code(after(t, usersGuide, "## Create a user for each application"), "sh"),
-		code(after(t, usersGuide, "## Permissions"), "sh"),
-		code(after(t, usersGuide, "## Rotate a password"), "sh"))
+		code(after(t, guide, "## Create a user for each application"), "sh"),
+		code(after(t, guide, "## Permissions"), "sh"),
+		code(after(t, guide, "## Rotate a password"), "sh"))
 	flags := " file://" + dir + "/backup --users --node localhost:7070 --ca ca.pem --user admin --password-file admin.password"
 	run(first, "mkdir backup", "rondo backup"+flags)
 
@@ -64,7 +63,7 @@ func TestProvisioningGuide(t *testing.T) {
 	downloadCA, _, _ := strings.Cut(logIn, "\n")
 	run(second, downloadCA, "rondo restore"+flags)
 	assert.Contains(t, run(second, defineAPI, "api /v1/kv/orders/1"), `"customer":"alice"`)
-	run(second, defineAPI, code(after(t, usersGuide, "## Remove a user"), "sh"))
+	run(second, defineAPI, code(after(t, guide, "## Remove a user"), "sh"))
 }
 
 func TestAdministrationExamples(t *testing.T) {

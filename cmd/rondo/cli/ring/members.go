@@ -60,7 +60,7 @@ const ringReplaceHelp = `Replace a member with a new node, by name or ID. The ne
 partitions of the old one, and no other partitions move. The old node may be
 alive or permanently dead. Several members can be replaced in one change.
 
-See docs/operations/replacing-nodes.md.`
+See docs/operations/scaling.md.`
 
 const ringReplaceExamples = `  rondo ring replace n2 n5 --dry-run
   rondo ring replace n2 n5 --yes --wait
