@@ -103,7 +103,7 @@ func mergeableFields(object vclock.Object, paths []string) (documents []map[stri
 func splitPaths(paths []string) [][]string {
 	names := make([][]string, len(paths))
 	for i, path := range paths {
-		names[i] = splitPath(path)
+		names[i] = SplitPath(path)
 	}
 	return names
 }

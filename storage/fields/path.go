@@ -34,8 +34,8 @@ func PathOf(name string) string {
 	return path.String()
 }
 
-// splitPath returns the field names in a valid path, outermost first.
-func splitPath(path string) []string {
+// SplitPath returns the field names in a valid path, outermost first.
+func SplitPath(path string) []string {
 	if name, isQuoted := unquotePath(path); isQuoted {
 		return []string{name}
 	}

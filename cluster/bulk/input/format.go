@@ -18,6 +18,8 @@ const (
 	DynamoDB  Format = "dynamodb" // a data file of DynamoDB's export to S3
 )
 
+func (f Format) hasColumns() bool { return f == CSV || f == TSV }
+
 // ParseFormat returns the format that a user has named.
 func ParseFormat(name string) (Format, error) {
 	switch format := Format(strings.ToLower(name)); format {

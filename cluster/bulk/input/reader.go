@@ -1,5 +1,15 @@
 // Package input reads the records of an import from a stream. Its memory is bounded by the largest
 // record, and it never waits for input beyond the end of the record that it returns.
+//
+// Every format is first turned into a sequence of JSON objects, which then become records:
+//
+//	format.go  the formats, and how one is chosen
+//	source.go  decompresses and decodes the input, and cuts it into pieces of a bounded size
+//	json.go    the objects of JSON Lines, of arrays and of indented JSON
+//	csv.go     the rows of CSV and TSV
+//	header.go  turns a row into an object
+//	export.go  the record for an object in the format of an export
+//	key.go     the key of an object that is itself the value, or an item of a table
 package input
 
 import (
@@ -11,17 +21,17 @@ import (
 	"io"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/internal/budget"
-	"github.com/rondodb/rondo/internal/humanize"
 )
 
 // LargeRecord is the size in bytes above which Next reserves memory for a record.
 const LargeRecord = 1 << 20
 
-// maxItemLine is ten times DynamoDB's limit for an item. A longer line is not parsed as one, which takes
-// many times its size in memory.
-const maxItemLine = 4 << 20
+// maxRecord is the maximum length of a record in bytes. It leaves room for the largest key in base64.
+const maxRecord = api.MaxRestoreBytes
+
+// maxIndentation is how many times longer than its value an indented record may be.
+const maxIndentation = 4
 
 // Options say how to read an input.
 type Options struct {
@@ -73,36 +83,89 @@ func (e *RecordError) Unwrap() error { return e.Err }
 // InvalidError is a fault of the options or of the input that ends the reading. Its message is complete.
 type InvalidError struct{ error }
 
-// Reader reads the records of one input. It must be used by one goroutine.
-type Reader struct {
-	options Options
-	lines   *lineReader
-	keyOf   keyFunc // nil without key fields
-	blank   int64
+func invalidAt(line int64, err error) error {
+	return &InvalidError{fmt.Errorf("line %d: %w", line, err)}
 }
 
-// NewReader returns a reader for an input that may be compressed. It may read the first bytes. It returns
+// document is a valid JSON object in the input.
+type document struct {
+	line int64
+	text []byte
+}
+
+// documentReader reads one format. Its errors are those of Reader.Next.
+type documentReader interface {
+	next(context.Context, *budget.Reservation) (document, error)
+}
+
+// Reader reads the records of one input. It must be used by one goroutine.
+type Reader struct {
+	options   Options
+	source    *source
+	documents documentReader
+	keys      *keyFinder
+}
+
+// NewReader returns a reader for an input that may be compressed. It reads the first bytes. It returns
 // an *InvalidError if the options do not fit each other or the bucket.
 func NewReader(in io.Reader, options Options) (*Reader, error) {
-	keyOf, err := chooseKeyFunc(options)
+	keys, err := newKeyFinder(options)
+	if err == nil {
+		err = options.check()
+	}
 	if err != nil {
 		return nil, &InvalidError{err}
 	}
-	lines, err := newLineReader(in, options.MaxZstdWindow)
+	s, err := newSource(in, options.MaxZstdWindow)
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{options: options, lines: lines, keyOf: keyOf}, nil
+
+	limit := maxRecord
+	if len(options.KeyFields) > 0 && keys.table == nil {
+		limit = cmp.Or(options.MaxValue, maxRecord)
+	} else if len(options.KeyFields) > 0 {
+		limit = maxItemText
+	}
+	r := &Reader{options: options, source: s, keys: keys}
+	switch {
+	case options.Format.hasColumns():
+		r.documents = newCSVReader(s, limit, options, keys)
+	case options.Format == JSON || s.beginsLikeDocument():
+		r.documents = &valueReader{source: s, limit: min(maxIndentation*limit, maxRecord), terms: options.Terms}
+	default:
+		r.documents = &lineReader{source: s, limit: limit, terms: options.Terms}
+	}
+	return r, nil
 }
 
-// Line returns the number of lines that have been read.
-func (r *Reader) Line() int64 { return r.lines.line }
+// check refuses options that do not apply to the format.
+func (o Options) check() error {
+	hasTypes := len(o.NumberFields)+len(o.JSONFields) > 0
+	switch {
+	case o.Format.hasColumns() && len(o.KeyFields) == 0:
+		return fmt.Errorf("CSV and TSV need %s, with the column that has the key", o.Terms.KeyField)
+	case !o.Format.hasColumns() && hasTypes:
+		return fmt.Errorf("%s and %s apply only to CSV and TSV: omit them, or set %s to csv or tsv", o.Terms.NumberField, o.Terms.JSONField, o.Terms.Format)
+	case o.Format == DynamoDB && o.Bucket.Table == nil:
+		return errNeedsTable
+	}
+	return nil
+}
 
-// Offset returns the number of bytes that have been read, after decompression.
-func (r *Reader) Offset() int64 { return r.lines.offset }
+// Line returns the number of lines that have been read, wholly or in part.
+func (r *Reader) Line() int64 {
+	if r.source.midLine {
+		return r.source.line()
+	}
+	return r.source.breaks
+}
 
-// Blank returns the number of empty lines that have been skipped.
-func (r *Reader) Blank() int64 { return r.blank }
+// Offset returns the number of bytes of text that have been read, after decompression.
+func (r *Reader) Offset() int64 { return r.source.offset }
+
+// Blank returns the number of empty lines and rows that have been skipped.
+func (r *Reader) Blank() int64 { return r.source.blank }
 
 // Next returns the next record, or io.EOF after the last one. After an error other than a *RecordError,
 // it must not be called again.
@@ -110,61 +173,40 @@ func (r *Reader) Blank() int64 { return r.blank }
 // It adds a record of more than LargeRecord bytes to memory while that arrives, which may block. The caller
 // releases memory, also after an error. memory may be nil.
 func (r *Reader) Next(ctx context.Context, memory *budget.Reservation) (Record, error) {
-	limit := maxLine
-	if r.keyOf != nil {
-		limit = cmp.Or(r.options.MaxValue, maxLine)
+	doc, err := r.documents.next(ctx, memory)
+	if err != nil {
+		return Record{}, err
 	}
-	for ctx.Err() == nil {
-		line, err := r.lines.readLine(ctx, limit, memory)
-		if errors.Is(err, errLongLine) {
-			return Record{}, &RecordError{r.lines.line, err}
-		}
+	rec, err := r.parse(doc.text)
+	if err != nil {
+		return Record{}, &RecordError{doc.line, err}
+	}
+	const overhead = 256 // bytes of memory per version, besides the text
+	rec.Line = doc.line
+	rec.Size = int64(len(doc.text) + overhead*len(rec.Values))
+	return rec, nil
+}
+
+// parse returns the record for a JSON object. It may refer to the object's memory.
+func (r *Reader) parse(object []byte) (Record, error) {
+	var wire []byte
+	if r.keys.table != nil {
+		wire = exportedItem(object)
+	}
+	switch {
+	case bytes.HasPrefix(object, []byte(ErrorLinePrefix)):
+		return Record{}, errors.New("the export that wrote this file failed here, so keys are missing: export the bucket again")
+	case wire != nil:
+		var err error
+		object, err = storedItem(wire)
 		if err != nil {
 			return Record{}, err
 		}
-		if len(bytes.TrimSpace(line)) == 0 {
-			r.blank++
-			memory.Release()
-			continue
-		}
-		rec, err := parseRecord(line, r.keyOf)
-		if errors.Is(err, errNoKey) {
-			err = fmt.Errorf("%w: use %s if each whole line is a value", err, r.options.Terms.KeyField)
-		}
-		if err != nil {
-			return Record{}, &RecordError{r.lines.line, err}
-		}
-		rec.Line = r.lines.line
-		rec.IsNew = r.keyOf != nil
-		return rec, nil
+	case r.options.Format == DynamoDB:
+		return Record{}, errors.New(`not an object with the single field "Item": import the data files of a full export in the format DynamoDB JSON`)
+	case len(r.options.KeyFields) == 0:
+		return r.parseExported(object)
 	}
-	return Record{}, ctx.Err()
-}
-
-// chooseKeyFunc returns how to find the key of a line. In a table, the schema determines it.
-func chooseKeyFunc(options Options) (keyFunc, error) {
-	if len(options.KeyFields) == 0 {
-		return nil, nil
-	}
-	field := options.KeyFields[0]
-	if options.Bucket.Table == nil {
-		return func(line []byte) (string, error) { return keyFromJSONField(line, field) }, nil
-	}
-	table, err := schema.Decode(string(options.Bucket.Table))
-	if err != nil {
-		return nil, fmt.Errorf("read the schema of a table, which may need a newer version of rondo: %w", err)
-	}
-	if partitionKey := table.Key.Names()[0]; field != partitionKey {
-		return nil, fmt.Errorf("the bucket is a DynamoDB table: use %s %s, which is its partition key", options.Terms.KeyField, humanize.ShellQuote(partitionKey))
-	}
-	return func(line []byte) (string, error) {
-		if len(line) > maxItemLine {
-			return "", fmt.Errorf("the line has %d bytes, which is too large for an item", len(line))
-		}
-		key, err := table.StorageKeyOfValue(line)
-		if err != nil {
-			return "", cmp.Or(unmarshalJSON(line, &struct{}{}), err) // a wrong format is the better explanation
-		}
-		return key, nil
-	}, nil
+	key, err := r.keys.keyOf(object)
+	return Record{Key: key, Values: []api.Value{{Data: object, ContentType: "application/json"}}, IsNew: true}, err
 }

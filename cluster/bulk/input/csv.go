@@ -1,0 +1,263 @@
+package input
+
+import (
+	"bytes"
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/rondodb/rondo/internal/budget"
+)
+
+// maxColumns is twice Excel's limit. A parsed cell takes 40 bytes, even if it is empty.
+const maxColumns = 1 << 15
+
+// maxTitleRows is how many rows may precede the header, besides empty ones.
+const maxTitleRows = 100
+
+// csvReader reads the rows of CSV or TSV as JSON objects.
+type csvReader struct {
+	*source
+	limit   int
+	options Options
+	keys    *keyFinder // learns the names of its columns from the header
+
+	delimiters string // the candidates; only one once the header is known
+	header     *header
+	afterCR    bool // the last row has ended with CR, which may be the first half of CRLF
+
+	parser      *csv.Reader
+	parserInput bytes.Reader
+}
+
+func newCSVReader(s *source, limit int, options Options, keys *keyFinder) *csvReader {
+	r := &csvReader{source: s, limit: limit, options: options, keys: keys, delimiters: ",;\t|"}
+	if options.Format == TSV {
+		r.delimiters = "\t,;|"
+	}
+	r.parser = csv.NewReader(&r.parserInput)
+	r.parser.FieldsPerRecord = -1
+	r.parser.LazyQuotes = true // for cells such as 5" disk; rowScanner finds the quotes that are ambiguous
+	r.parser.ReuseRecord = true
+	return r
+}
+
+func (r *csvReader) next(ctx context.Context, memory *budget.Reservation) (document, error) {
+	if r.header == nil {
+		err := r.findHeader(ctx, memory)
+		if failure, ok := errors.AsType[*RecordError](err); ok {
+			return document{}, &InvalidError{errors.New(failure.Error())}
+		}
+		if err != nil {
+			return document{}, err
+		}
+	}
+	row, err := r.readRow(ctx, memory)
+	if err != nil {
+		return document{}, err
+	}
+	text, err := r.convert(row)
+	if err != nil {
+		return document{}, &RecordError{row.line, err}
+	}
+	return document{row.line, text}, nil
+}
+
+// findHeader reads up to the first row that has the key's columns with one of the delimiters.
+func (r *csvReader) findHeader(ctx context.Context, memory *budget.Reservation) error {
+	var first row
+	for range maxTitleRows + 1 {
+		row, err := r.readRow(ctx, memory)
+		if err == io.EOF && first.line > 0 {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		names, delimiter, err := r.splitHeader(row)
+		memory.Release()
+		if err != nil {
+			return &RecordError{row.line, err}
+		}
+		if names == nil {
+			if first.line == 0 {
+				first.line = row.line
+				first.text = fmt.Appendf(nil, "%.200s", row.text)
+			}
+			continue
+		}
+
+		r.delimiters = string(delimiter)
+		r.header, err = newHeader(names, delimiter, r.options, r.keys)
+		if err != nil {
+			return &RecordError{row.line, err}
+		}
+		return nil
+	}
+	return &RecordError{first.line, fmt.Errorf("found no header with the column %q of %s; the input begins with %q", strings.Join(r.options.KeyFields, `" and "`), r.options.Terms.KeyField, first.text)}
+}
+
+// splitHeader returns the names in a row, or nil if it is not the header. If several delimiters yield the
+// key's columns, the one that yields the most names wins.
+func (r *csvReader) splitHeader(row row) (names []string, delimiter rune, err error) {
+	for _, candidate := range r.delimiters {
+		cells, err := r.split(row.text, candidate)
+		if err != nil {
+			return nil, 0, err
+		}
+		if len(cells) > len(names) && hasKeyColumns(cells, r.options) {
+			names = trimNames(cells)
+			delimiter = candidate
+		}
+	}
+	return names, delimiter, nil
+}
+
+// row is the text of a row, without its line ending.
+type row struct {
+	line          int64
+	text          []byte
+	hasStrayQuote bool
+}
+
+// readRow returns the next row that is not empty.
+func (r *csvReader) readRow(ctx context.Context, memory *budget.Reservation) (row, error) {
+	for {
+		if err := r.finishLineEnding(ctx); err != nil {
+			return row{}, err
+		}
+		line := r.line()
+		scanner := rowScanner{delimiters: r.delimiters}
+		text, err := r.read(ctx, memory, r.limit, scanner.findEnd)
+		r.afterCR = scanner.ending == '\r'
+		switch {
+		case scanner.state == inQuotes && (err == nil || errors.Is(err, errLongRecord)):
+			return row{}, invalidAt(line, errors.New("a cell begins with a quote that is never closed: the input is truncated, or that cell needs quotes around it, with its own quotes doubled"))
+		case err != nil:
+			return row{}, err
+		case scanner.cellBreaks >= maxColumns:
+			return row{}, &RecordError{line, fmt.Errorf("the row has more than %d cells", maxColumns)}
+		}
+		if err := checkEncoding(text); err != nil {
+			return row{}, &RecordError{line, err}
+		}
+		if scanner.hasContent {
+			return row{line, bytes.TrimRight(text, "\r\n"), scanner.hasStrayQuote}, nil
+		}
+		r.blank++
+		memory.Release()
+	}
+}
+
+// finishLineEnding consumes the LF of a CRLF. A CR alone is a line break too, as in Excel's Macintosh format.
+func (r *csvReader) finishLineEnding(ctx context.Context) error {
+	if !r.afterCR {
+		return nil
+	}
+	piece, err := r.peek(ctx)
+	if err != nil {
+		return err
+	}
+	if piece[0] == '\n' {
+		r.consume(piece[:1])
+	} else {
+		r.breaks++
+	}
+	return nil
+}
+
+// split returns the cells of a row. The next call reuses the slice.
+func (r *csvReader) split(text []byte, delimiter rune) ([]string, error) {
+	if bytes.Contains(text, []byte("\r\n")) {
+		text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\r\r\n")) // the parser drops one CR, even inside a cell
+	}
+	r.parserInput.Reset(text)
+	r.parser.Comma = delimiter
+	cells, err := r.parser.Read()
+	for rest := err; rest == nil && bytes.IndexByte(text, '\n') >= 0; {
+		_, rest = r.parser.Read() // with the wrong delimiter, a title can be several rows
+	}
+	return cells, err
+}
+
+// convert returns a row below the header as a JSON object.
+func (r *csvReader) convert(row row) ([]byte, error) {
+	// Many programs write TSV without any quoting, so a quote may be part of the text.
+	mayBeUnquoted := r.options.Format == TSV && r.delimiters == "\t"
+	isMultiline := bytes.IndexByte(row.text, '\n') >= 0
+	switch {
+	case row.hasStrayQuote && mayBeUnquoted && !isMultiline:
+		return r.header.object(strings.Split(string(row.text), "\t"), r.limit)
+	case row.hasStrayQuote:
+		return nil, fmt.Errorf("a cell has text outside its quotes, in the row that ends on line %d: put quotes around the whole cell, and double those inside it", row.line+int64(bytes.Count(row.text, []byte("\n"))))
+	case mayBeUnquoted && isMultiline && isRowOnEachLine(row.text, len(r.header.columns)):
+		return nil, fmt.Errorf("quotes join lines that could each be a row: if they belong to the text, put quotes around their cells and double them; otherwise set %s to csv", r.options.Terms.Format)
+	}
+	cells, err := r.split(row.text, rune(r.delimiters[0]))
+	if err != nil {
+		return nil, err
+	}
+	return r.header.object(cells, r.limit)
+}
+
+func isRowOnEachLine(text []byte, columns int) bool {
+	for line := range bytes.Lines(text) {
+		if bytes.Count(line, []byte("\t")) != columns-1 {
+			return false
+		}
+	}
+	return true
+}
+
+// cellState is the position of a rowScanner in a cell.
+type cellState int
+
+const (
+	atCellStart cellState = iota
+	afterSpaces           // the cell has only spaces so far
+	inText
+	inQuotes
+	afterQuote // which closes the cell, unless another one follows
+)
+
+// rowScanner finds the end of a row, so that the parser only gets rows of a bounded size.
+type rowScanner struct {
+	delimiters string
+
+	state         cellState
+	cellBreaks    int
+	hasContent    bool // a cell has more than spaces
+	hasStrayQuote bool // a quoted cell has text before or after its quotes
+	ending        byte
+}
+
+func (s *rowScanner) findEnd(piece []byte) int {
+	for i, c := range piece {
+		switch {
+		case s.state == inQuotes && c == '"':
+			s.state = afterQuote
+		case s.state == inQuotes:
+			s.hasContent = s.hasContent || c != ' '
+		case c == '\n' || c == '\r':
+			s.ending = c
+			return i + 1
+		case c == s.delimiters[0] || len(s.delimiters) > 1 && strings.IndexByte(s.delimiters, c) >= 0:
+			s.cellBreaks++
+			s.state = atCellStart
+		case s.state == inText:
+		case c == '"' && s.state != afterSpaces:
+			s.hasContent = s.hasContent || s.state == afterQuote
+			s.state = inQuotes
+		case c == ' ' && s.state != afterQuote:
+			s.state = afterSpaces
+		default:
+			s.hasStrayQuote = s.hasStrayQuote || c == '"' || s.state == afterQuote
+			s.hasContent = true
+			s.state = inText
+		}
+	}
+	return -1
+}
