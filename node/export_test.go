@@ -45,16 +45,12 @@ func TestExportOverHTTP(t *testing.T) {
 func TestImportOfOtherFormats(t *testing.T) {
 	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", mergeSettings)
-		for body, advice := range map[string]string{
-			"key,name\n1,Ann\n":                    "mlr --icsv",
-			"{\n  \"key\": \"k\"\n}\n":             "jq -c . FILE",
-			"[\n  {\n    \"key\": \"k\"\n  }\n]\n": "jq -c '.[]' FILE",
-		} {
-			for _, path := range []string{"import/b", "import/b?key_field=key"} {
-				response := a.call("n1", http.MethodPost, path, body)
-				assert.Equal(t, "400 invalid_argument not_applied", response.summary(), body)
-				assert.Contains(t, response.Detail, advice)
-			}
+		for _, path := range []string{"import/b", "import/b?key_field=key"} {
+			response := a.call("n1", http.MethodPost, path, "key,name\n1,Ann\n")
+			assert.Equal(t, "400 invalid_argument not_applied", response.summary())
+			assert.Contains(t, response.Detail, "to csv, tsv or json")
+			a.ok("n1", http.MethodPost, path, "{\n  \"key\": \"k\", \"value\": {}\n}\n")
+			a.ok("n1", http.MethodPost, path, "[\n  {\n    \"key\": \"k\", \"value\": {}\n  }\n]\n")
 		}
 		refusedByBucket := a.call("n1", http.MethodPost, "import/b", `{"key":"k","value":1}`)
 		assert.Equal(t, "400 invalid_argument not_applied", refusedByBucket.summary())
@@ -78,7 +74,7 @@ not JSON
 		assert.Equal(t, api.FailedLine{Line: 6, Error: `no "key": use key_field if each whole line is a value`}, failure.Import.Failures[2])
 		failure.Import.Failures = nil
 		assert.Equal(t, &api.ImportResult{Lines: 7, Imported: 2, Bytes: 2, Blank: 1, Expired: 1, Failed: 3}, failure.Import)
-		assert.Contains(t, a.call("n1", http.MethodPost, "import/b", `[{"key":"k","value":3}]`).Detail, "one object on each line")
+		assert.Contains(t, a.call("n1", http.MethodPost, "import/b", `[["k",3]]`).Detail, "not a JSON object")
 		a.wantValue("n2", "kv/b/k", "2")
 	})
 }

@@ -130,7 +130,7 @@ func TestImportOfForeignFiles(t *testing.T) {
 			assert.NotContains(t, stderr, "an uncompressed file", "%s with --resume", name)
 		}
 	}
-	for _, text := range []string{"\xff\xfe{\x00", "PK\x03\x04...", "\x1f\x8b..."} {
+	for _, text := range []string{"\xff\xfe\x00\x00", "PK\x03\x04...", "\x1f\x8b..."} {
 		_, stderr, code := rondo(t, newFake(t), text, "import", "b", "-")
 		assert.NotZero(t, code, "%q", text)
 		assert.NotContains(t, stderr, "line 1", "%q", text)
@@ -140,7 +140,7 @@ func TestImportOfForeignFiles(t *testing.T) {
 func TestImportOfCSVNamesTheFormat(t *testing.T) {
 	_, stderr, code := rondo(t, newFake(t), "id,name\n1,Ann\n", "import", "b", "--key-field", "id")
 	assert.Equal(t, shell.ExitFailure, code)
-	assert.Contains(t, stderr, "import needs NDJSON")
+	assert.Contains(t, stderr, "to csv, tsv or json")
 }
 
 func TestCheckpointBelongsToItsInput(t *testing.T) {
