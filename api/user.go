@@ -17,6 +17,9 @@ type User struct {
 	// OldPasswordUntil is when the previous password stops working.
 	OldPasswordUntil *time.Time `json:"old_password_until,omitempty"`
 
+	// MaxValue is the responding node's size limit of a value in bytes. Only GET /v1/whoami returns it.
+	MaxValue int64 `json:"max_value,omitempty"`
+
 	// Password is returned only by the request that generated it.
 	Password string `json:"password,omitempty"`
 	// AccessKey comes with Password. In DynamoDB's API, it is the access key ID, and Password is the

@@ -123,6 +123,9 @@ type Config struct {
 	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.
 	EncryptedDisks bool
 
+	// TempDir is where large imports remember their keys; "" means the system's temporary directory.
+	TempDir string
+
 	MaxValue       int64 // size of one value in bytes, at most 32 MiB; 0 means 16 MiB
 	MaxRequests    int   // client requests in flight; 0 means 1024
 	MaxConnections int   // open connections; 0 means 10,000

@@ -159,6 +159,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Watchers:      config.Watchers,
 		Quotas:        &s.quotas,
 		MaxValue:      config.MaxValue,
+		TempDir:       config.TempDir,
 		LocalClient:   s.localClientFor,
 		MaxWatchers:   config.MaxConnections / 2, // the other half remains for ordinary requests
 		TraceReplicas: config.SlowRequestThreshold > 0,
@@ -186,6 +187,8 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Ring:    config.Ring,
 		History: config.History,
 		Users:   s.userList,
+
+		MaxValue: config.MaxValue,
 	})
 }
 

@@ -27,8 +27,7 @@ func (a *apiTest) refusedEngine(status int, body string) bulk.Engine {
 }
 
 func (a *apiTest) importWith(engine bulk.Engine, retryFor time.Duration, lines string) error {
-	job, err := engine.NewImport(strings.NewReader(lines), bulk.ImportOptions{Bucket: "imported", Parallel: 1, RetryFor: retryFor})
-	require.NoError(a.t, err)
+	job := engine.NewImport(bulk.OneSource(bulk.Source{Reader: strings.NewReader(lines)}), bulk.ImportOptions{Bucket: "imported", Parallel: 1, RetryFor: retryFor})
 	return job.Run(a.t.Context())
 }
 

@@ -12,6 +12,11 @@ import (
 
 const usersPath = "/v1/users"
 
+// WhoAmI returns the user of the client.
+func WhoAmI(ctx context.Context, c *client.Client) (*api.User, error) {
+	return get[api.User](ctx, c, "/v1/whoami")
+}
+
 // Users lists the users of the cluster.
 func Users(ctx context.Context, c *client.Client) (*api.Users, error) {
 	return get[api.Users](ctx, c, usersPath)

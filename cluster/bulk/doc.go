@@ -10,8 +10,8 @@
 //
 //   - copy and restore share keyWriter. It reads each key first, compares it with sameVersions, and
 //     writes conditionally, so it never replaces a concurrent write by accident.
-//   - import uses blind writes and never reads. That halves the number of requests, and makes the last
-//     line for a key win.
+//   - import uses blind writes and never reads. That halves the number of requests, and makes an import
+//     repeatable.
 //
 // By default, export, copy, backup and restore read at the consistency level "each", so that they
 // see the acknowledged writes of all regions.
@@ -28,6 +28,9 @@
 //	export_stream.go    keeps a cut-off export from looking complete
 //	import_batches.go   the batches and retries of an import
 //	input/              reads the records of an import
+//	import_sources.go   reads the files of an import in turn
+//	import_dry_run.go   predicts which records the nodes would refuse
+//	key_set.go          finds the duplicate keys of an import
 //	checkpoint.go       where an import resumes
 //	users.go            backs up and restores users
 //	pause.go            keeps writes paused for a consistent backup

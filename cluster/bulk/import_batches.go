@@ -22,7 +22,11 @@ import (
 // record is a record of the input on its way to the cluster.
 type record struct {
 	input.Record
-	unbatched bool // a batch with this record was rejected, so it is sent alone
+	file      string // the name of its source
+	at        position
+	fault     error // why it is invalid, or nil
+	isRepeat  bool  // an earlier record has its key, and counts as the imported one
+	unbatched bool  // a batch with this record was rejected, so it is sent alone
 
 	memory *budget.Reservation // empty unless the line is too long for a batch
 }
@@ -33,62 +37,114 @@ func (r *record) needsOwnRequest() bool {
 }
 
 // batchSender collects records into batches, and stores up to ImportOptions.Parallel batches
-// concurrently, in no particular order. Its methods must be called from one goroutine.
+// concurrently. Only batches that share a key are stored in order. Its methods must be called from one
+// goroutine.
 type batchSender struct {
 	importer  *Import
 	requests  *errgroup.Group
 	ctx       context.Context // ends when a batch fails, which stops the retries of the others
 	hasFailed atomic.Bool     // a batch has failed; ctx also ends on an interrupt
-	keys      map[string]bool // of all records that were added
-	keyBytes  int             // approximate size of keys
 
-	batch     []record  // not sent yet
-	batchSize int64     // memory that batch has acquired from the budget
-	lastFlush time.Time // for maxBatchDelay
+	latest   map[string]batchSlot // with KeepLast, the last record of each key that was added
+	keyBytes int                  // approximate size of latest
+
+	// turn guards pending against its timer. It is no mutex, because its holder may wait for requests,
+	// and virtual time would then stand still.
+	turn    chan struct{}
+	pending *batch // not sent yet; nil if there is no record
+}
+
+// batch is the records of one request.
+type batch struct {
+	records []record
+	size    int64           // memory that it has acquired from the budget
+	timer   *time.Timer     // sends it if the input is slow
+	after   []chan struct{} // done of the earlier batches that have one of its keys
+	done    chan struct{}   // closed when it is stored or has failed
+}
+
+// batchSlot identifies a record without keeping its batch in memory.
+type batchSlot struct {
+	done  chan struct{} // of the batch
+	index int
 }
 
 func newBatchSender(ctx context.Context, im *Import) *batchSender {
 	requests, ctx := errgroup.WithContext(ctx)
 	requests.SetLimit(im.options.Parallel)
-	return &batchSender{importer: im, requests: requests, ctx: ctx, keys: map[string]bool{}, lastFlush: time.Now()}
+	return &batchSender{importer: im, requests: requests, ctx: ctx, latest: map[string]batchSlot{}, turn: make(chan struct{}, 1)}
 }
 
-// add appends a record to the current batch, and sends that if it is full. It blocks while too many
-// requests are in flight, or too much memory is in use.
+// add puts a record into the pending batch. It blocks while too many requests are in flight, or too much
+// memory is in use.
 func (b *batchSender) add(rec record) {
-	if rec.needsOwnRequest() {
-		b.flush()
-	}
-	const entryOverhead = 32 // bytes
-	b.keys[rec.Key] = true
-	b.keyBytes += len(rec.Key) + entryOverhead
-	b.importer.budget.Acquire(rec.Size, 0)
-	b.batch = append(b.batch, rec)
-	b.batchSize += rec.Size
+	b.turn <- struct{}{}
+	defer func() { <-b.turn }()
 
-	isFull := len(b.batch) == maxBatchLines || b.batchSize >= maxBatchBytes
-	if isFull || rec.needsOwnRequest() || time.Since(b.lastFlush) > maxBatchDelay {
-		b.flush()
+	// A full batch waits for the next record, so that neighbors with the same key stay together.
+	earlier, hasEarlier := b.latest[rec.Key]
+	isFull := b.pending != nil && len(b.pending.records) == maxBatchLines && earlier.done != b.pending.done
+	if isFull || rec.needsOwnRequest() {
+		b.sendPending()
+	}
+	b.importer.budget.Acquire(rec.Size, 0)
+	if b.pending == nil {
+		b.pending = &batch{done: make(chan struct{}), timer: time.AfterFunc(maxBatchDelay, b.flush)}
+	}
+	pending := b.pending
+	pending.size += rec.Size
+
+	if earlier.done == pending.done {
+		replaced := &pending.records[earlier.index]
+		replaced.memory.Release()
+		rec.isRepeat = replaced.isRepeat
+		*replaced = rec
+	} else {
+		if hasEarlier && !slices.Contains(pending.after, earlier.done) {
+			pending.after = append(pending.after, earlier.done)
+		}
+		if b.importer.options.Duplicates == KeepLast {
+			const entryOverhead = 64 // bytes
+			b.latest[rec.Key] = batchSlot{pending.done, len(pending.records)}
+			b.keyBytes += len(rec.Key) + entryOverhead
+		}
+		pending.records = append(pending.records, rec)
+	}
+	if pending.size >= maxBatchBytes {
+		b.sendPending()
 	}
 }
 
-// flush starts to store the current batch, unless that is empty.
+// flush starts to store the pending batch. Any goroutine may call it.
 func (b *batchSender) flush() {
-	b.lastFlush = time.Now()
-	if len(b.batch) == 0 {
+	b.turn <- struct{}{}
+	defer func() { <-b.turn }()
+	b.sendPending()
+}
+
+// sendPending is flush for the holder of turn.
+func (b *batchSender) sendPending() {
+	sent := b.pending
+	if sent == nil {
 		return
 	}
-	records := b.batch
-	size := b.batchSize
-	b.batch = nil
-	b.batchSize = 0
+	b.pending = nil
+	sent.timer.Stop()
 	b.requests.Go(func() error {
-		defer b.importer.budget.Release(size)
-		defer records[0].memory.Release() // a record that has any is alone in its batch
+		defer func() {
+			for i := range sent.records {
+				sent.records[i].memory.Release()
+			}
+			b.importer.budget.Release(sent.size)
+			close(sent.done)
+		}()
+		for _, done := range sent.after {
+			<-done
+		}
 		if b.hasFailed.Load() {
 			return nil // the round cannot complete, so an attempt would only delay its error
 		}
-		err := b.importer.storeBatchWithRetries(b.ctx, records)
+		err := b.importer.storeBatchWithRetries(b.ctx, sent.records)
 		if err != nil {
 			b.hasFailed.Store(true)
 		}
@@ -120,7 +176,7 @@ func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) e
 			return nil
 		}
 		if isFatal(err) {
-			return fmt.Errorf("line %d: %w", records[0].Line, err)
+			return fmt.Errorf("%s: %w", describeLine(records[0].file, records[0].Line), err)
 		}
 
 		im.retries.Add(int64(len(records)))
@@ -131,7 +187,7 @@ func (im *Import) storeBatchWithRetries(ctx context.Context, records []record) e
 		}
 		delay := nodeRetry.Delay(attempt-lastProgress, err)
 		if time.Now().Add(delay).After(deadline) {
-			return RetryTimeoutError{line: records[0].Line, retryFor: im.options.RetryFor, lastErr: err}
+			return RetryTimeoutError{line: describeLine(records[0].file, records[0].Line), retryFor: im.options.RetryFor, lastErr: err}
 		}
 		_ = pacing.Sleep(ctx, delay) // the loop condition checks ctx
 	}
@@ -215,7 +271,9 @@ func (im *Import) dropExpired(records []record) []record {
 	for _, rec := range records {
 		rec.Values = unexpiredVersions(rec.Values, now)
 		if len(rec.Values) == 0 {
-			im.expired.Add(1)
+			if !rec.isRepeat { // which has been counted as a duplicate
+				im.expired.Add(1)
+			}
 			continue
 		}
 		live = append(live, rec)
@@ -225,6 +283,9 @@ func (im *Import) dropExpired(records []record) []record {
 
 // sendRecords writes records in one request, and returns a result for each unless that request fails.
 func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []record) (results []api.Result, err error) {
+	if im.dryRun != nil {
+		return im.dryRun.results(records), nil
+	}
 	options := im.options.Write
 	bucket := im.options.Bucket
 	c = forWrites(c)
@@ -235,7 +296,7 @@ func (im *Import) sendRecords(ctx context.Context, c *client.Client, records []r
 		if err != nil {
 			return nil, err
 		}
-		return []api.Result{{Problem: api.Problem{Status: http.StatusOK, Context: written.Context}, Expires: written.Expires}}, nil
+		return []api.Result{{Problem: api.Problem{Status: http.StatusOK, Context: written.Context}, Version: written.Version, Expires: written.Expires}}, nil
 	}
 
 	writes := make([]api.Operation, len(records))
@@ -288,17 +349,27 @@ func (im *Import) recordResults(records []record, results []api.Result, requestE
 		err := operationError(requestErr, results, i)
 		switch {
 		case err == nil:
-			im.stored.Add(1)
-			im.storedBytes.Add(int64(dataSize(rec.Values)))
-			im.sample.CompareAndSwap(nil, &SampleKey{Key: api.Key(rec.Key), Context: results[i].Context, Expires: results[i].Expires})
+			im.recordSuccess(&rec, &results[i])
 		case isFatal(err):
 			return records[i:], fatalError{err}
 		case client.IsTemporary(err):
 			remaining = append(remaining, rec)
 			lastErr = err
 		default:
-			im.recordFailure(rec.Line, rec.Key, err)
+			im.recordFailure(&rec, err)
 		}
 	}
 	return remaining, lastErr
+}
+
+func (im *Import) recordSuccess(rec *record, result *api.Result) {
+	if !rec.isRepeat {
+		im.stored.Add(1)
+	}
+	im.storedBytes.Add(int64(dataSize(rec.Values)))
+	if im.options.SaveCheckpoint != nil {
+		im.mu.Lock()
+		defer im.mu.Unlock()
+		im.checkpoint.addSample(rec, result)
+	}
 }

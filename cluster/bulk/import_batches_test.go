@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 )
 
@@ -22,7 +23,10 @@ type stalledCluster struct {
 	lastStart time.Time // of a request
 }
 
-func (s *stalledCluster) RoundTrip(*http.Request) (*http.Response, error) {
+func (s *stalledCluster) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodGet {
+		return jsonResponse(api.DefaultBucket)
+	}
 	s.mu.Lock()
 	s.lastStart = time.Now()
 	s.mu.Unlock()
@@ -46,8 +50,7 @@ func TestFailedImportStartsNoMoreBatches(t *testing.T) {
 			fmt.Fprintf(&lines, `{"key":"k%d","value":1}`+"\n", i)
 		}
 		options := ImportOptions{Bucket: "b", Parallel: 1, RetryFor: 30 * time.Second}
-		job, err := Engine{Client: c}.NewImport(strings.NewReader(lines.String()), options)
-		require.NoError(t, err)
+		job := Engine{Client: c}.NewImport(OneSource(Source{Reader: strings.NewReader(lines.String())}), options)
 
 		began := time.Now()
 		require.ErrorAs(t, job.Run(t.Context()), new(RetryTimeoutError))

@@ -80,7 +80,7 @@ func (im *Import) readSettings(ctx context.Context) (api.Bucket, error) {
 		}
 		delay := nodeRetry.Delay(attempt, err)
 		if time.Now().Add(delay).After(deadline) {
-			return api.Bucket{}, RetryTimeoutError{line: im.checkpoint.Line + 1, retryFor: im.options.RetryFor, lastErr: err}
+			return api.Bucket{}, RetryTimeoutError{line: "line 1", retryFor: im.options.RetryFor, lastErr: err}
 		}
 		_ = pacing.Sleep(ctx, delay) // if ctx ends, the next attempt fails
 	}

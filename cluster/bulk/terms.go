@@ -38,6 +38,8 @@ type Terms struct {
 	Salvage       string
 	NewestSibling string
 	Input         input.Terms
+	Duplicates    string // followed by a choice
+	MoreTempSpace string // advice if an import cannot remember its keys
 }
 
 // APITerms are the terms for operations that a node runs.
@@ -69,6 +71,8 @@ var APITerms = Terms{
 	LocalReads:    "consistency=local",
 	Salvage:       "salvage=true",
 	NewestSibling: "siblings=newest",
+	Duplicates:    "duplicates=",
+	MoreTempSpace: `free space in the node's data directory, or run "rondo import" on another machine`,
 	Input:         input.Terms{Format: "format", KeyField: "key_field", NumberField: "number_field", JSONField: "json_field"},
 }
 

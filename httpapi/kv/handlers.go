@@ -88,6 +88,8 @@ type Config struct {
 
 	// MaxValue is the size limit of one value in bytes.
 	MaxValue int64
+	// TempDir is bulk.ImportOptions.TempDir.
+	TempDir string
 	// MaxWatchers limits concurrent watch streams and long polls.
 	MaxWatchers int
 	// TraceReplicas makes operations on one key collect the result of each replica even if the

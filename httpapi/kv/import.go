@@ -1,15 +1,21 @@
 package kv
 
 import (
+	"bufio"
 	"cmp"
 	"fmt"
+	"io"
+	"mime"
+	"mime/multipart"
 	"net/http"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/bulk"
+	"github.com/rondodb/rondo/cluster/bulk/input"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -22,19 +28,37 @@ const (
 	// node. If all writes time out, the first and the last attempt add up to 20 s each. That is still less
 	// than the 75 s after which the supplied proxies give up on a node that neither reads nor responds.
 	importRetryTime = 30 * time.Second
+
+	// The limits of a form, whose file names stay in memory.
+	maxImportFiles    = 10_000
+	maxImportFileName = 255 // characters
 )
 
 // ImportQuery holds the parameters of an import.
 type ImportQuery struct {
-	keyField string
-	levels   consistencyLevels
-	sloppy   *bool // nil means the bucket's setting
+	options bulk.ImportOptions
+	format  input.Format // "" means that each file's name or type chooses
+	levels  consistencyLevels
+	sloppy  *bool // nil means the bucket's setting
 }
 
 // ParseImportQuery parses the parameters of Handlers.Import.
 func ParseImportQuery(c *call.Call) ImportQuery {
 	params := &c.Query
-	query := ImportQuery{keyField: params.String("key_field")}
+	query := ImportQuery{options: bulk.ImportOptions{
+		KeyFields:    params.Strings("key_field"),
+		NumberFields: params.Strings("number_field"),
+		JSONFields:   params.Strings("json_field"),
+		Duplicates:   bulk.Duplicates(params.OneOf("duplicates", string(bulk.KeepFirst), string(bulk.KeepLast))),
+		DryRun:       params.Bool("dry_run"),
+	}}
+	if name := params.String("format"); name != "" {
+		var err error
+		query.format, err = input.ParseFormat(name)
+		if err != nil {
+			params.RecordError(problem.Invalid("%v", err))
+		}
+	}
 	query.levels.w = cmp.Or(levelParam(params, "w"), parseConsistency(params))
 	query.levels.dw = levelParam(params, "dw")
 	if sloppy, present := params.LookupBool("sloppy"); present {
@@ -73,26 +97,36 @@ func (h *Handlers) Import(c *call.Call, query ImportQuery) error {
 func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResult, error) {
 	ctx, engine, cancel := h.beginTransfer(c, h.importMemory)
 	defer cancel()
+	contentType := c.Request.Header.Get("Content-Type")
+	mediaType, mediaParams, _ := mime.ParseMediaType(contentType) // an invalid type names no format
+	isForm := mediaType == "multipart/form-data"
 	body, err := c.NewBodyStream(ctx, "gzip", "zstd")
 	if err != nil {
 		return nil, err
 	}
 	defer body.Close()
-
-	job, err := engine.NewImport(body, bulk.ImportOptions{
-		Bucket:   c.Bucket,
-		KeyField: query.keyField,
-		Write:    client.Options{W: query.levels.w.String(), DW: query.levels.dw.String(), Sloppy: query.sloppy},
-		MaxValue: int(h.config.MaxValue),
-		Parallel: importParallelism,
-		RetryFor: importRetryTime,
-	})
-	if err != nil {
-		return nil, transferProblem(ctx, c, cmp.Or(body.Err(), err))
+	if isForm && c.Request.Header.Get("Content-Encoding") != "" {
+		return nil, problem.Reject(problem.UnsupportedEncoding, "a form cannot have a Content-Encoding: compress each of its files instead")
 	}
-	if job.IsCompressed() {
+
+	buffered := bufio.NewReader(body)
+	if isForm || input.IsCompressed(buffered) {
 		body.ReadAhead() // a few kilobytes can be minutes of work
 	}
+	format := cmp.Or(query.format, input.ChooseFormat("", contentType))
+	sources := bulk.OneSource(bulk.Source{Reader: buffered, Format: format})
+	if isForm {
+		sources = formSources(multipart.NewReader(buffered, mediaParams["boundary"]), query.format)
+	}
+
+	options := query.options
+	options.Bucket = c.Bucket
+	options.Write = client.Options{W: query.levels.w.String(), DW: query.levels.dw.String(), Sloppy: query.sloppy}
+	options.MaxValue = int(h.config.MaxValue)
+	options.TempDir = h.config.TempDir
+	options.Parallel = importParallelism
+	options.RetryFor = importRetryTime
+	job := engine.NewImport(sources, options)
 	err = job.Run(ctx)
 	progress := job.Progress()
 	result := &progress.ImportResult
@@ -111,18 +145,53 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 	if progress.MayHaveWritten {
 		failure.Outcome = api.Unknown // an import is not atomic
 	}
-	if err != nil && progress.Offset > 0 {
-		failure.Detail += fmt.Sprintf("; the import has stopped with %s imported: send the body again, or its lines from line %d on", humanize.Plural(result.Imported, "line"), result.Lines+1)
+	if err != nil && progress.MayHaveWritten {
+		failure.Detail += fmt.Sprintf("; the import has stopped with %s imported: send the body again", humanize.Plural(result.Imported, "line"))
+		if !isForm && format == input.JSONLines {
+			failure.Detail += fmt.Sprintf(", or its lines from line %d on", result.Lines+1)
+		}
 	}
 	return nil, failure
+}
+
+// formSources returns the files of a form. format, unless empty, applies to all of them.
+func formSources(form *multipart.Reader, format input.Format) bulk.Sources {
+	files := 0
+	return func() (bulk.Source, error) {
+		part, err := form.NextPart()
+		if err == io.EOF {
+			return bulk.Source{}, err
+		}
+		if err != nil {
+			return bulk.Source{}, fmt.Errorf("read the form: %w", err)
+		}
+		files++
+		if files > maxImportFiles {
+			return bulk.Source{}, fmt.Errorf("a form may have at most %d files: send the others in another request", maxImportFiles)
+		}
+		contentType := part.Header.Get("Content-Type")
+		if part.FileName() == "" && contentType == "" {
+			return bulk.Source{}, fmt.Errorf("the form's field %s is not a file: send files as with curl -F file=@FILE, and options in the query", problem.QuoteInput(part.FormName()))
+		}
+		return bulk.Source{
+			Reader: part,
+			Name:   fmt.Sprintf("%.*s", maxImportFileName, cmp.Or(part.FileName(), fmt.Sprintf("part %d", files))),
+			Format: cmp.Or(format, input.ChooseFormat(part.FileName(), contentType)),
+		}, nil
+	}
 }
 
 // failedLinesProblem describes an import that has run to its end, but could not store some lines.
 func failedLinesProblem(c *call.Call, result *api.ImportResult) *api.Problem {
 	first := result.Failures[0]
+	first.Key = "" // programs expect a colon after the number of the line
+	imported := "imported"
+	if result.DryRun {
+		imported = "would be imported"
+	}
 	failure := &api.Problem{
 		Code:   api.CodeInvalidArgument,
-		Detail: fmt.Sprintf("line %d: %s; %s failed, and %s imported", first.Line, first.Error, humanize.Plural(result.Failed, "line"), humanize.Count(result.Imported)),
+		Detail: fmt.Sprintf("%s; %s failed, and %s %s", bulk.DescribeFailure(first), humanize.Plural(result.Failed, "line"), humanize.Count(result.Imported), imported),
 	}
 	if result.Lines == 1 && c.Request.Header.Get("Content-Type") == "application/x-www-form-urlencoded" {
 		failure.Detail += "; note that curl -d removes the line breaks from a file: use -X POST -T FILE"

@@ -113,6 +113,8 @@ type Config struct {
 	History History
 	Now     func() time.Time // the cluster time
 
+	MaxValue int64 // size limit of a value in bytes
+
 	// Users returns the decoded users of a layout.
 	Users func(layout *ring.Layout) *auth.List
 }

@@ -31,8 +31,10 @@ func decodedPathValue(r *http.Request, placeholder string) string {
 
 // WhoAmI responds with the user of the request. Without credentials, the name is empty and the grants
 // are those of anonymous clients.
-func WhoAmI(c *call.Call) error {
-	return c.Response.SendJSON(http.StatusOK, formatUser(c.User, c.Now()))
+func (s *Service) WhoAmI(c *call.Call) error {
+	user := formatUser(c.User, c.Now())
+	user.MaxValue = s.config.MaxValue
+	return c.Response.SendJSON(http.StatusOK, user)
 }
 
 // ListUsersQuery holds the parameters of Service.ListUsers.

@@ -40,6 +40,8 @@ var commandTerms = bulk.Terms{
 	LocalReads:    "--consistency local",
 	Salvage:       "--salvage",
 	NewestSibling: "--siblings newest",
+	Duplicates:    "--duplicates ",
+	MoreTempSpace: "set TMPDIR to a writable directory with more free space",
 	Input:         input.Terms{Format: "--format", KeyField: "--key-field", NumberField: "--number-field", JSONField: "--json-field"},
 }
 

@@ -1,0 +1,99 @@
+package bulk
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/dynamotable/schema"
+)
+
+// dryRun predicts which records the nodes would refuse, as far as that does not depend on stored keys.
+type dryRun struct {
+	bucket   string
+	settings api.Bucket
+	table    *schema.Table // nil if the bucket is none
+	user     auth.User
+	maxValue int // in bytes; 0 if the node does not say
+}
+
+// newDryRun asks the cluster for its rules.
+func (im *Import) newDryRun(ctx context.Context, settings api.Bucket) (*dryRun, error) {
+	var me *api.User
+	err := retry(ctx, maxAttempts, func() (err error) {
+		// An empty batch checks the consistency levels.
+		if _, err := im.engine.Client.With(im.options.Write).Batch(ctx, im.options.Bucket, nil); err != nil {
+			return err
+		}
+		me, err = admin.WhoAmI(ctx, im.engine.Client)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	d := &dryRun{bucket: im.options.Bucket, settings: settings, maxValue: int(me.MaxValue)}
+	for _, text := range me.Grants {
+		grant, err := auth.ParseGrant(text)
+		if err != nil {
+			return nil, err
+		}
+		d.user.Grants = append(d.user.Grants, grant)
+	}
+	d.table, err = tableOf(settings)
+	return d, err
+}
+
+// results returns what a batch with these records would.
+func (d *dryRun) results(records []record) []api.Result {
+	results := make([]api.Result, len(records))
+	for i := range records {
+		results[i].Problem = d.check(&records[i])
+		results[i].Outcome = api.NotApplied
+	}
+	return results
+}
+
+func (d *dryRun) check(rec *record) api.Problem {
+	invalid := func(format string, args ...any) api.Problem {
+		return api.Problem{Status: http.StatusBadRequest, Code: api.CodeInvalidArgument, Detail: fmt.Sprintf(format, args...)}
+	}
+	switch {
+	case len(rec.Key) > api.MaxKey:
+		return invalid("a key must have 1 to %d bytes, but this one has %d", api.MaxKey, len(rec.Key))
+	case !d.user.IsAllowed(auth.Write, d.bucket, rec.Key):
+		return api.Problem{Status: http.StatusForbidden, Code: "permission_denied", Detail: "the user may not write this key"}
+	case len(rec.Values) > 1 && d.settings.Resolve != api.DefaultBucket.Resolve:
+		return invalid("the key has %d versions, and this bucket holds only one of each key: merge them, or use a bucket with resolve=siblings", len(rec.Values))
+	}
+
+	isLimited := d.maxValue > 0 && (rec.IsNew || !d.user.IsAllowed(auth.Admin, "", ""))
+	for _, value := range rec.Values {
+		if isLimited && len(value.Data) > d.maxValue {
+			detail := fmt.Sprintf("the value has %d bytes, but the limit is %d (--max-value, RONDO_MAX_VALUE)", len(value.Data), d.maxValue)
+			return api.Problem{Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge, Detail: detail}
+		}
+		isJSON := value.ContentType == "application/json"
+		if isJSON {
+			if err := api.CheckJSON(value.Data); err != nil {
+				return invalid("%v", err)
+			}
+		}
+		if d.settings.Resolve == "merge" && !bytes.HasPrefix(bytes.TrimSpace(value.Data), []byte("{")) {
+			return invalid(`a merge bucket accepts only JSON objects, such as {"a":1}`)
+		}
+		if d.table != nil {
+			it, err := d.table.DecodeValue(nil, rec.Key, value.ContentType, value.Data)
+			if err == nil && rec.IsNew {
+				err = d.table.CheckItem(it)
+			}
+			if err != nil {
+				return invalid("bucket %s is a DynamoDB table, and the value is not a valid item: %v", d.bucket, err)
+			}
+		}
+	}
+	return api.Problem{Status: http.StatusOK}
+}
