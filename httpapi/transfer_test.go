@@ -106,7 +106,7 @@ func TestSlowImportOutlastsTimeouts(t *testing.T) {
 	inBubble(t, newReplica(t), nil, func(t *testing.T, p *pipes, s *Server) {
 		const pause = call.StallTimeout / 2
 		const lines = 5
-		conn := p.holdImport("", lines)
+		conn := p.holdImport("?duplicates=last", lines)
 		defer conn.Close()
 		s.Drain()
 		for range lines - 1 {
@@ -130,8 +130,8 @@ func TestStalledImportReportsItsProgress(t *testing.T) {
 
 func TestImportWritesNothingAfterItsDeadline(t *testing.T) {
 	inBubble(t, newReplica(t), nil, func(t *testing.T, p *pipes, _ *Server) {
-		deadline := time.Now().Add(5 * time.Second).UTC()
-		failure := problemOn(t, p.holdImport("?deadline="+deadline.Format(time.RFC3339), 2))
+		deadline := time.Now().Add(100 * time.Millisecond).UTC() // before a partial batch is sent
+		failure := problemOn(t, p.holdImport("?deadline="+deadline.Format(time.RFC3339Nano), 2))
 		assert.Equal(t, deadline, time.Now().UTC())
 		assert.Equal(t, api.CodeQuorumTimeout, failure.Code)
 		assert.Equal(t, http.StatusNotFound, p.status(rawRequest("", "GET /v1/kv/b/k", "")))
@@ -243,16 +243,16 @@ func TestExportsReadFewPagesAtOnce(t *testing.T) {
 }
 
 func TestTransfersEndWhenTheirClientHasGone(t *testing.T) {
-	// The import needs minutes for the first kilobyte, so it has no reason to read the rest.
+	// The import needs many batches for the first kilobytes, so it has no reason to read the rest.
 	var compressed strings.Builder
 	compressor := gzip.NewWriter(&compressed)
-	_, err := io.WriteString(compressor, strings.Repeat(importLine, 500)+strings.Repeat(" ", 1<<20))
+	_, err := io.WriteString(compressor, strings.Repeat(importLine, 50_000)+strings.Repeat(" ", 1<<20))
 	require.NoError(t, err)
 	require.NoError(t, compressor.Close())
 
 	for name, sent := range map[string]string{
 		"export": rawRequest("", "GET /v1/export/b", ""),
-		"import": rawRequest("", "POST /v1/import/b", compressed.String()+strings.Repeat("x", 1<<20)),
+		"import": rawRequest("", "POST /v1/import/b?duplicates=last", compressed.String()+strings.Repeat("x", 1<<20)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			work := slowBulkWork{newReplica(t), new(atomic.Int64)}
@@ -260,7 +260,7 @@ func TestTransfersEndWhenTheirClientHasGone(t *testing.T) {
 				require.NoError(t, p.hold(sent).Close())
 				time.Sleep(time.Hour)
 				assert.Positive(t, work.calls.Load())
-				assert.LessOrEqual(t, work.calls.Load(), int64(2))
+				assert.LessOrEqual(t, work.calls.Load(), map[string]int64{"export": 2, "import": 6}[name]) // the batches that were read
 			})
 		})
 	}
@@ -359,7 +359,7 @@ func TestExportCanBePipedIntoSlowImport(t *testing.T) {
 		export, err := http.ReadResponse(bufio.NewReader(download), nil)
 		require.NoError(t, err)
 
-		upload := p.hold("POST /v1/import/b HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n")
+		upload := p.hold("POST /v1/import/b?duplicates=last HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n")
 		defer upload.Close()
 		_, err = io.Copy(httputil.NewChunkedWriter(upload), export.Body)
 		require.NoError(t, err)

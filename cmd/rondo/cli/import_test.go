@@ -37,7 +37,7 @@ func writeLines(t *testing.T, n int) string {
 }
 
 // point is what tests look at in a checkpoint.
-type point struct{ Offset, Line, Failed int64 }
+type point struct{ Records, Line, Failed int64 }
 
 func readPoint(t *testing.T, path string) point {
 	t.Helper()
@@ -72,7 +72,7 @@ func TestImportResumes(t *testing.T) {
 	// two requests, and what was read for a third
 	assert.GreaterOrEqual(t, c.Line, int64(n/2))
 	assert.LessOrEqual(t, c.Line, int64(n/2+1500))
-	assert.NotZero(t, c.Offset)
+	assert.Equal(t, c.Line, c.Records)
 	before := f.puts
 	_, stderr, code := rondo(t, f, "", args[:7]...)
 	require.Equal(t, shell.ExitOK, code, stderr)
@@ -121,13 +121,10 @@ func TestImportOfForeignFiles(t *testing.T) {
 			assert.Contains(t, stderr, "0 failed, 2 blank", "%s from %s", name, from)
 		}
 		point := filepath.Join(t.TempDir(), "point")
-		_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "id", "--resume", point)
-		if compressed := text[0] != '{' && text[0] != 0xef; compressed {
-			assert.Equal(t, shell.ExitUsage, code, "%s with --resume", name)
-			assert.Contains(t, stderr, "an uncompressed file", "%s with --resume", name)
-		} else {
-			assert.NotEqual(t, shell.ExitUsage, code, "%s with --resume", name)
-			assert.NotContains(t, stderr, "an uncompressed file", "%s with --resume", name)
+		for _, want := range []string{"imported 2 records", "imported 0 records"} {
+			_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "id", "--resume", point)
+			assert.Equal(t, shell.ExitOK, code, "%s with --resume", name)
+			assert.Contains(t, stderr, want, "%s with --resume", name)
 		}
 	}
 	for _, text := range []string{"\xff\xfe\x00\x00", "PK\x03\x04...", "\x1f\x8b..."} {
@@ -227,7 +224,7 @@ func TestImportKeepsTheOrderOfAKey(t *testing.T) {
 		fmt.Fprintf(&in, "{\"key\":\"k%d\",\"value\":%d}\n", i%5, i)
 	}
 	_, stderr,
-		code := rondo(t, f, in.String(), "import", "b", "-", "--parallel", "16")
+		code := rondo(t, f, in.String(), "import", "b", "-", "--parallel", "16", "--duplicates", "last")
 	require.Equal(t, shell.ExitOK, code, stderr)
 	for k := range 5 {
 		if got, want := string(f.value(t, "b", fmt.Sprintf("k%d", k))),
