@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -143,5 +142,5 @@ func (im *Import) checkSamples(ctx context.Context, samples []sampleKey) error {
 }
 
 func mismatch(format string, args ...any) error {
-	return invalid(errors.New(fmt.Sprintf(format, args...) + ": use another checkpoint, or remove it to start over"))
+	return invalid(fmt.Errorf("%s: use another checkpoint, or remove it to start over", fmt.Sprintf(format, args...)))
 }

@@ -8,6 +8,7 @@ import (
 	"mime"
 	"mime/multipart"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -116,7 +117,7 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 	format := cmp.Or(query.format, input.ChooseFormat("", contentType))
 	sources := bulk.OneSource(bulk.Source{Reader: buffered, Format: format})
 	if isForm {
-		sources = formSources(multipart.NewReader(buffered, mediaParams["boundary"]), query.format)
+		sources = formSources(buffered, mediaParams["boundary"], query.format)
 	}
 
 	options := query.options
@@ -155,7 +156,10 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 }
 
 // formSources returns the files of a form. format, unless empty, applies to all of them.
-func formSources(form *multipart.Reader, format input.Format) bulk.Sources {
+func formSources(body io.Reader, boundary string, format input.Format) bulk.Sources {
+	// The parser takes io.EOF in the headers of a file for the end of the form, so it never gets one. It then
+	// needs a line break after the last boundary.
+	form := multipart.NewReader(io.MultiReader(body, strings.NewReader("\r\n"), unexpectedEnd{}), boundary)
 	files := 0
 	return func() (bulk.Source, error) {
 		part, err := form.NextPart()
@@ -180,6 +184,10 @@ func formSources(form *multipart.Reader, format input.Format) bulk.Sources {
 		}, nil
 	}
 }
+
+type unexpectedEnd struct{}
+
+func (unexpectedEnd) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
 // failedLinesProblem describes an import that has run to its end, but could not store some lines.
 func failedLinesProblem(c *call.Call, result *api.ImportResult) *api.Problem {

@@ -37,8 +37,8 @@ than --timeout (default 20s), the key can get two equal siblings.
 
 With --resume, progress is recorded in a checkpoint file every second. The same
 command then reads the input from its start, and continues where it has stopped.
-It refuses if that part of the input or the options have changed, or if the
-bucket has lost the keys.
+It refuses if that part of the input or the options have changed, or if a sample
+of 64 imported keys shows that the bucket has lost them.
 
 For the formats and the limits, see docs/api/export.md.`
 
@@ -70,7 +70,7 @@ func NewImportCommand(s *shell.Session) *cobra.Command {
 	format := flags.String("format", "", "read the input in this `FORMAT`: jsonl, json, csv, tsv or dynamodb (default: by the file's name, or jsonl)")
 	flags.StringArrayVar(&options.NumberFields, "number-field", nil, "store the cells of this `COLUMN` of CSV or TSV as numbers (repeatable)")
 	flags.StringArrayVar(&options.JSONFields, "json-field", nil, "store the cells of this `COLUMN` of CSV or TSV as JSON (repeatable)")
-	flags.StringVar((*string)(&options.Duplicates), "duplicates", "", "of records with the same key, keep the `first|last` (default: fail)")
+	flags.StringVar((*string)(&options.Duplicates), "duplicates", "", "`WHICH` of the records with the same key to keep: first or last (default: fail)")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "check the input, and write nothing")
 	flags.IntVar(&options.Parallel, "parallel", 8, "send `N` requests concurrently, of up to 500 lines each")
 	flags.StringVar(&im.checkpointPath, "resume", "", "record progress in the checkpoint `FILE`, and continue from it if it exists")

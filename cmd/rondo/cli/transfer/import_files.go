@@ -79,11 +79,16 @@ func (f *importFiles) addDynamoDBExport(dir string) error {
 		return err
 	}
 	defer manifest.Close()
-	for decoder := json.NewDecoder(manifest); decoder.More(); {
+	decoder := json.NewDecoder(manifest)
+	for files := 0; ; files++ {
 		var entry struct {
 			Key string `json:"dataFileS3Key"`
 		}
-		if err := decoder.Decode(&entry); err != nil || entry.Key == "" {
+		err := decoder.Decode(&entry)
+		if err == io.EOF && files > 0 {
+			return nil
+		}
+		if err != nil || entry.Key == "" {
 			return fmt.Errorf("%s is not a list of data files: download it again, or name the files in %s", manifest.Name(), filepath.Join(dir, "data"))
 		}
 		// Rooting the name keeps ".." from leading back to this directory.
@@ -91,7 +96,6 @@ func (f *importFiles) addDynamoDBExport(dir string) error {
 			return err
 		}
 	}
-	return nil
 }
 
 // next implements bulk.Sources.
