@@ -47,7 +47,7 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 		case "value":
 			value = raw
 		case "base64":
-			encoded, err = unquote(raw)
+			encoded, err = jsontext.Unquote(raw)
 		case "content_type":
 			err = json.Unmarshal(raw, &v.ContentType)
 		case "modified":
@@ -102,20 +102,6 @@ func (v *Value) reconcile(value []byte) error {
 		return nil
 	}
 	return errors.New(`"base64" is not a copy of "value": remove the one that should not be stored`)
-}
-
-// unquote returns the content of a valid JSON string, or nil for null. Unless the string has escapes, the
-// result aliases raw, which saves a copy of a large value.
-func unquote(raw []byte) ([]byte, error) {
-	raw = bytes.TrimSpace(raw)
-	if len(raw) > 1 && raw[0] == '"' && bytes.IndexByte(raw, '\\') < 0 {
-		return raw[1 : len(raw)-1], nil
-	}
-	var text *string
-	if err := json.Unmarshal(raw, &text); err != nil || text == nil {
-		return nil, err
-	}
-	return []byte(*text), nil
 }
 
 // embedsJSON reports whether "value" holds the bytes themselves, rather than a string with them.

@@ -185,32 +185,12 @@ func (s *objectScanner) version() (v api.Value) {
 	case v.ContentType == "" || !utf8.Valid(embedded):
 		s.fail()
 	default:
-		v.Data, err = unquote(embedded)
+		v.Data, err = jsontext.Unquote(embedded)
 	}
 	if err != nil {
 		s.fail()
 	}
 	return v
-}
-
-// withoutQuotes returns what is between the quotes of a JSON value, if that is a string without escapes
-// and without white space around it.
-func withoutQuotes(value []byte) (plain []byte, ok bool) {
-	last := len(value) - 1
-	if last < 1 || value[0] != '"' || value[last] != '"' || bytes.IndexByte(value, '\\') >= 0 {
-		return nil, false
-	}
-	return value[1:last:last], true
-}
-
-// unquote returns the bytes of a JSON string. quoted must be valid JSON in UTF-8.
-func unquote(quoted []byte) ([]byte, error) {
-	if plain, ok := withoutQuotes(quoted); ok {
-		return plain, nil
-	}
-	var text string
-	err := json.Unmarshal(quoted, &text)
-	return []byte(text), err
 }
 
 // receipt consumes a receipt without a list of replicas.
@@ -275,7 +255,7 @@ func (s *objectScanner) text() string {
 
 // plainString consumes a string in UTF-8 without escapes, and returns what is between the quotes.
 func (s *objectScanner) plainString() []byte {
-	plain, ok := withoutQuotes(s.value())
+	plain, ok := jsontext.WithoutQuotes(s.value())
 	if !ok || !utf8.Valid(plain) {
 		s.fail()
 	}

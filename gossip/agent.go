@@ -131,7 +131,7 @@ const maxLogged = 4096
 func (a *agent) jitter(d time.Duration) time.Duration {
 	a.randMu.Lock()
 	defer a.randMu.Unlock()
-	return d - d/10 + time.Duration(a.config.Rand.Int64N(int64(d/5)+1))
+	return pacing.Between(a.config.Rand, d-d/10, d+d/10)
 }
 
 // randomInt returns a random number below n.

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/logqueue"
 )
 
@@ -38,9 +39,7 @@ type auditRecord struct {
 // truncate shortens the fields that the client controls to about maxBytes each.
 func (r *auditRecord) truncate(maxBytes int) {
 	for _, field := range []*string{&r.action, &r.bucket, &r.key, &r.change} {
-		if len(*field) > maxBytes {
-			*field = (*field)[:maxBytes] + "…"
-		}
+		*field = humanize.Abbreviate(*field, maxBytes)
 	}
 }
 

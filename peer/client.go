@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -74,7 +75,7 @@ func (c *Client) newSessionID() uint64 {
 func (c *Client) jitter(d time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return d/2 + time.Duration(c.config.Rand.Int64N(int64(d/2)+1))
+	return pacing.Between(c.config.Rand, d/2, d)
 }
 
 // sendRequest sends a request. An error means that it was not sent, and that no response will follow.

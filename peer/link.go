@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/rawtcp"
 	"github.com/rondodb/rondo/ring"
@@ -318,7 +319,7 @@ func (l *link) checkServerHello(mine, theirs hello, authenticatedID string) erro
 func sendRefusal(nc net.Conn, reason error, timeout time.Duration) {
 	text, _ := reasonOf(reason)
 	b := beginFrame(nil, header{op: OpRefuse})
-	b = append(b, truncate(text, maxErrorText)...)
+	b = append(b, humanize.Truncate(text, maxErrorText)...)
 	b = sealFrame(b, 0)
 	if nc.SetWriteDeadline(time.Now().Add(timeout)) == nil {
 		nc.Write(b)

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"math"
 	"strconv"
-	"unicode/utf8"
 
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -243,7 +243,7 @@ func appendWireError(b []byte, f wireError) []byte {
 	}
 	b = append(b, f.outcome, notApplied)
 	b = binary.BigEndian.AppendUint64(b, f.newerRing)
-	return append(b, truncate(f.text, maxErrorText)...)
+	return append(b, humanize.Truncate(f.text, maxErrorText)...)
 }
 
 func parseWireError(b []byte) (wireError, error) {
@@ -259,15 +259,4 @@ func parseWireError(b []byte) (wireError, error) {
 		newerRing:  binary.BigEndian.Uint64(b[2:]),
 		text:       string(b[wireErrorHead:]),
 	}, nil
-}
-
-// truncate shortens s to at most n bytes, without splitting a character.
-func truncate(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	for n > 0 && !utf8.RuneStart(s[n]) {
-		n--
-	}
-	return s[:n]
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -122,7 +123,7 @@ func (c *serverConn) handleFrame(f frame) error {
 	case OpNone:
 		return nil
 	case OpRefuse:
-		return &refusedError{truncate(string(f.payload), maxErrorText)}
+		return &refusedError{humanize.Truncate(string(f.payload), maxErrorText)}
 	case OpPing:
 		c.queueResponse(f.header, 0, nil, nil, true)
 		return nil

@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/atomicfile"
+	"github.com/rondodb/rondo/internal/humanize"
 )
 
 const (
@@ -61,7 +62,7 @@ func (l *eventLog) add(e api.Event) {
 }
 
 func (l *eventLog) append(e api.Event) {
-	e.Detail, e.User = truncate(e.Detail), truncate(e.User)
+	e.Detail, e.User = humanize.Abbreviate(e.Detail, maxText), humanize.Abbreviate(e.User, maxText)
 	l.lastNumber++
 	l.entries = trimEvents(append(l.entries, numberedEvent{l.lastNumber, e}))
 	l.dirty = append(l.dirty, l.lastNumber)
@@ -88,13 +89,6 @@ func trimEvents(entries []numberedEvent) []numberedEvent {
 		entries = slices.Delete(entries, oldest, oldest+1)
 	}
 	return entries
-}
-
-func truncate(s string) string {
-	if len(s) > maxText {
-		return s[:maxText] + "…"
-	}
-	return s
 }
 
 // addOrCoalesce adds an event, or increments the count of a matching event from the last minute. A
@@ -135,7 +129,7 @@ const maxTargets = 3
 // addTargets adds targets to an action's event, without duplicates and up to maxTargets.
 func addTargets(e *api.Event, targets ...string) {
 	for _, target := range targets {
-		target = truncate(target)
+		target = humanize.Abbreviate(target, maxText)
 		if target != e.Detail && len(e.MoreTargets) < maxTargets &&
 			!slices.Contains(e.MoreTargets, target) {
 			e.MoreTargets = append(e.MoreTargets, target)

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/bulk"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/redact"
 )
@@ -214,9 +214,9 @@ func (r *runner) warningsSoFar() []string {
 
 // describe returns the text of an error, followed by its advice if it has any.
 func describe(err error) string {
-	text := truncate(redact.Message(err.Error())) // users who may only observe see it
+	text := humanize.Abbreviate(redact.Message(err.Error()), maxMessageBytes) // users who may only observe see it
 	if advice := bulk.AdviceOf(err); advice != "" {
-		text += "; " + truncate(advice)
+		text += "; " + humanize.Abbreviate(advice, maxMessageBytes)
 	}
 	return text
 }
@@ -229,14 +229,7 @@ func abridgeTo(limit int, messages []string) (short []string) {
 		if i == limit {
 			return append(short, fmt.Sprintf("and %d more", len(messages)-i))
 		}
-		short = append(short, truncate(message))
+		short = append(short, humanize.Abbreviate(message, maxMessageBytes))
 	}
 	return short
-}
-
-func truncate(message string) string {
-	if len(message) <= maxMessageBytes {
-		return message
-	}
-	return strings.ToValidUTF8(message[:maxMessageBytes], "") + "…"
 }

@@ -9,6 +9,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/rondodb/rondo/internal/pacing"
 )
 
 // Store keeps small records durably. It is safe for concurrent use.
@@ -178,5 +180,5 @@ func (a *Agent) getOrCreateRegister(name string) *register {
 func (a *Agent) jitter(d time.Duration) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return d/2 + time.Duration(a.config.Rand.Int64N(int64(d/2)+1))
+	return pacing.Between(a.config.Rand, d/2, d)
 }

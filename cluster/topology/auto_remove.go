@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -278,7 +279,7 @@ func (r *autoRemover) announceRemoval(ctx context.Context, v *view, notice remov
 func (r *autoRemover) recordRemovalNotice(notice removalNotice) {
 	notice.Nodes = notice.Nodes[:min(len(notice.Nodes), 2*ring.MaxMembers)]
 	notice.RemainingS = min(max(notice.RemainingS, 0), maxAgeSeconds)
-	notice.BlockedBy = truncate(notice.BlockedBy, maxErrorBytes)
+	notice.BlockedBy = humanize.Truncate(notice.BlockedBy, maxErrorBytes)
 
 	r.mu.Lock()
 	if !slices.Equal(r.notice.Nodes, notice.Nodes) || time.Since(r.noticeAt) >= noticeLifetime {

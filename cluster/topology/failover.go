@@ -10,6 +10,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/paxos"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -243,10 +244,10 @@ func (s *planner) describeFailoverRisk(next *ring.Layout) []string {
 // that Paxos may have to choose instead. They are not obstacles, because the region may have no
 // majority without the nodes that voted for them.
 func (s *planner) interruptedFailoverRisks(next *ring.Layout) (risks []string) {
-	planned := truncate(describeLayout(next), maxErrorBytes) // as in a report
+	planned := humanize.Truncate(describeLayout(next), maxErrorBytes) // as in a report
 	for _, member := range next.TargetLayout().Members() {
 		earlier := s.probeReports[member.ID].FailoverChange
-		if earlier != "" && truncate(earlier, maxErrorBytes) != planned {
+		if earlier != "" && humanize.Truncate(earlier, maxErrorBytes) != planned {
 			risks = append(risks, fmt.Sprintf("%s has voted for an interrupted failover that may be completed instead of this plan (%s): to prevent that, stop %s first, if its region has a majority without it", member.Name, earlier, member.Name))
 		}
 	}

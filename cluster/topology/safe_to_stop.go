@@ -89,7 +89,7 @@ func (s *stopPlanner) collectImpairments(stopping ring.NodeID, responses map[rin
 func (s *stopPlanner) describeImpairments() (reasons []string) {
 	for _, id := range s.liveMembers() {
 		for _, impairment := range s.impairments[id] {
-			reasons = append(reasons, truncate(health.Describe(impairment), maxRiskBytes))
+			reasons = append(reasons, humanize.Truncate(health.Describe(impairment), maxRiskBytes))
 		}
 	}
 	return reasons
@@ -188,7 +188,7 @@ func (v *view) describeRepairRisks(stopping ring.NodeID, responses map[ring.Node
 			out = append(out, fmt.Sprintf("%s does not respond: it is unknown whether it depends on %s", v.name(n.ID), v.name(stopping)))
 		}
 		for _, risk := range response.Risks[:min(len(response.Risks), maxRisks)] {
-			out = append(out, truncate(risk, maxRiskBytes))
+			out = append(out, humanize.Truncate(risk, maxRiskBytes))
 		}
 	}
 	return out

@@ -27,8 +27,3 @@ func namesWithIsOrAre(names []string) string {
 	}
 	return joinNames(names) + " are"
 }
-
-// truncate returns at most the first limit bytes of s.
-func truncate(s string, limit int) string {
-	return s[:min(len(s), limit)]
-}

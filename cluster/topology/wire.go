@@ -8,6 +8,7 @@ import (
 	"math"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
 )
@@ -199,11 +200,11 @@ func (rep *progressReport) clamp() {
 	if !validRate {
 		f.Rate = 0
 	}
-	f.Error = truncate(f.Error, maxErrorBytes)
+	f.Error = humanize.Truncate(f.Error, maxErrorBytes)
 
-	rep.Refused = truncate(rep.Refused, maxErrorBytes)
+	rep.Refused = humanize.Truncate(rep.Refused, maxErrorBytes)
 	rep.AutoRemoveS = min(rep.AutoRemoveS, maxAgeSeconds)
 	rep.SinceS = min(max(rep.SinceS, 0), maxAgeSeconds)
 	rep.FailoverSurvivors = rep.FailoverSurvivors[:min(len(rep.FailoverSurvivors), ring.MaxRegions)]
-	rep.FailoverChange = truncate(rep.FailoverChange, maxErrorBytes)
+	rep.FailoverChange = humanize.Truncate(rep.FailoverChange, maxErrorBytes)
 }

@@ -104,3 +104,22 @@ func Percent(share float64) string {
 	}
 	return strconv.FormatFloat(percent, 'g', 2, 64) + " %"
 }
+
+// Truncate shortens s to at most limit bytes, without splitting a character.
+func Truncate(s string, limit int) string {
+	if len(s) <= limit {
+		return s
+	}
+	for limit > 0 && !utf8.RuneStart(s[limit]) {
+		limit--
+	}
+	return s[:limit]
+}
+
+// Abbreviate is Truncate, but appends "…" if it has shortened s.
+func Abbreviate(s string, limit int) string {
+	if len(s) <= limit {
+		return s
+	}
+	return Truncate(s, limit) + "…"
+}

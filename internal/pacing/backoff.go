@@ -49,3 +49,8 @@ func (b Backoff) Delay(failures int, atLeast time.Duration) time.Duration {
 	}
 	return delay/2 + rand.N(delay)
 }
+
+// Between returns a random duration from low to high, inclusive. The caller must guard random.
+func Between(random *rand.Rand, low, high time.Duration) time.Duration {
+	return low + time.Duration(random.Int64N(int64(high-low)+1))
+}

@@ -9,6 +9,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/jsontext"
 )
 
@@ -329,27 +330,7 @@ func (r *Reader) admitValue(depth int) bool {
 
 // AppendString appends s, which must be valid UTF-8, as a JSON string.
 func AppendString(dst []byte, s string) []byte {
-	dst = append(dst, '"')
-	dst = appendEscaped(dst, s)
-	return append(dst, '"')
-}
-
-func appendEscaped(dst []byte, s string) []byte {
-	const hexDigits = "0123456789abcdef"
-	for {
-		length := plainLength(s)
-		dst = append(dst, s[:length]...)
-		if length == len(s) {
-			return dst
-		}
-		switch c := s[length]; {
-		case c == '\n':
-			dst = append(dst, `\n`...)
-		case c < ' ':
-			dst = append(dst, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf])
-		default:
-			dst = append(dst, '\\', c)
-		}
-		s = s[length+1:]
-	}
+	plain := plainLength(s) // faster than AppendEscaped, and usually all of s
+	dst = append(append(dst, '"'), s[:plain]...)
+	return append(api.AppendEscaped(dst, s[plain:]), '"')
 }

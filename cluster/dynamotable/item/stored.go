@@ -4,6 +4,8 @@ import (
 	"encoding/base64"
 	"strconv"
 	"strings"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // In the stored form, a string that begins with marker stands for something that JSON lacks:
@@ -101,7 +103,7 @@ func quotedLength(s string) int {
 		if plain == len(s) {
 			return length
 		}
-		length += len(appendEscaped(escaped[:0], s[plain:plain+1]))
+		length += len(api.AppendEscaped(escaped[:0], s[plain:plain+1]))
 		s = s[plain+1:]
 	}
 }
