@@ -3,7 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 // LoadConfig builds a configuration: a flag beats the environment, the environment beats the file, and
@@ -43,7 +43,7 @@ func LoadConfig(file string, flag, env func(name string) (string, bool)) (Config
 		if value == "" && source == "default" {
 			continue
 		}
-		err := rejectQuotes(value)
+		err := rejectLeftovers(value)
 		if err == nil {
 			err = s.value.set(value)
 		}
@@ -73,9 +73,12 @@ func withVariableNames(err error) error {
 	return fmt.Errorf("%w (in the environment: %s)", err, strings.Join(variables, ", "))
 }
 
-// rejectQuotes rejects quotes around a value: no shell has removed them, so they would become part of a
-// name or a path.
-func rejectQuotes(v string) error {
+// rejectLeftovers rejects what an environment file has left around a value: quotes that no shell has
+// removed, or half of a Windows line ending. They would become part of a name or a path.
+func rejectLeftovers(v string) error {
+	if strings.HasSuffix(v, "\r") {
+		return errors.New("the value ends with a carriage return: save the file that sets it with LF line endings, not CRLF")
+	}
 	if n := len(v); n > 1 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
 		return errors.New("the value has quotes around it, which would count as part of it: leave them out")
 	}
@@ -87,7 +90,7 @@ func readConfigFile(path string) (map[string]string, error) {
 	if path == "" {
 		return nil, nil
 	}
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}

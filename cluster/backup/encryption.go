@@ -9,11 +9,12 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
 	"filippo.io/age"
+
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 // minSecretSize is the length of the shortest secret that Recipients.WithSecret accepts, in bytes.
@@ -135,7 +136,7 @@ func ReadIdentities(path string) (Identities, error) {
 	if strings.HasPrefix(path, "AGE-SECRET-KEY-") { // the error of ReadFile would show it
 		return nil, errors.New("--identity takes the name of a file, not the private key itself")
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read identity: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/jsontext"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 // fieldsThatMayBeEmpty lists the fields for which "" is an ordinary value. In any other, it probably
@@ -48,6 +49,9 @@ func CheckJSON(text []byte) error {
 	err := api.CheckJSON(text)
 	if !errors.Is(err, jsontext.ErrSyntax) {
 		return err
+	}
+	if textfile.HasMark(text) {
+		return fmt.Errorf("%w, because it begins with a byte order mark (send UTF-8 without one)", err)
 	}
 	syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage)))
 	if !ok {

@@ -7,10 +7,11 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 const (
@@ -95,11 +96,11 @@ func (f *CertificateFiles) reload() {
 // load reads the files, and replaces the certificate if they have changed. It never replaces a
 // certificate that is within its validity period by one that is not.
 func (f *CertificateFiles) load() error {
-	certPEM, err := os.ReadFile(f.certFile)
+	certPEM, err := textfile.ReadFile(f.certFile)
 	if err != nil {
 		return fmt.Errorf("read the TLS certificate: %w", err)
 	}
-	keyPEM, err := os.ReadFile(f.keyFile)
+	keyPEM, err := textfile.ReadFile(f.keyFile)
 	if err != nil {
 		return fmt.Errorf("read the TLS key: %w", err)
 	}

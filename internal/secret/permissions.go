@@ -7,15 +7,17 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 // mountedDir is where a container has the secrets from its host.
 const mountedDir = "/run/secrets"
 
-// ReadFile is os.ReadFile for a secret or a password. If permission is denied, the error says what to
+// ReadFile is textfile.ReadFile for a secret or a password. If permission is denied, the error says what to
 // do. Every error is an *fs.PathError whose cause does not contain the path.
 func ReadFile(path string) ([]byte, error) {
-	content, err := os.ReadFile(path)
+	content, err := textfile.ReadFile(path)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, permissionError(path)
 	}

@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/atomicfile"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 const (
@@ -177,7 +178,7 @@ func (s *Secret) WatchFile(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		b, err := os.ReadFile(s.path)
+		b, err := textfile.ReadFile(s.path)
 		changed := !bytes.Equal(b, last)
 		last = b
 		if changed || err == nil && bytes.Equal(b, s.read) {

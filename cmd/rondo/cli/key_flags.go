@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 // keyFlags holds the flags that get, put, patch and delete share.
@@ -128,7 +129,7 @@ func (f *keyFlags) loadContext() (string, error) {
 	if f.contextFile == "" {
 		return "", nil
 	}
-	content, err := os.ReadFile(f.contextFile)
+	content, err := textfile.ReadFile(f.contextFile)
 	if errors.Is(err, os.ErrNotExist) {
 		// Fail before the request if the new context could not be saved afterwards.
 		_, err = os.Stat(filepath.Dir(f.contextFile))

@@ -50,7 +50,7 @@ func newPatchCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		patch, err := readValueArgument(s, args[2:])
+		patch, err := readJSONArgument(s, args[2:])
 		if err != nil {
 			return err
 		}

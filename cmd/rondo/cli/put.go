@@ -10,14 +10,19 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 const putHelp = `Write a key. The value is the argument, the contents of a file (@FILE), or
 standard input (-). If the argument is omitted, standard input is read and must
 not be empty. The value is stored unchanged. Put a value that starts with "-"
 after "--". In scripts, prefer --value, which never interprets its text.
+
+JSON that was saved as UTF-16 or with a byte order mark needs --content-type:
+application/json converts it to UTF-8, and application/octet-stream keeps it.
 
 Without a context, the write is blind: it replaces all existing versions. With
 --context-file, it replaces exactly the versions that you read with "rondo get
@@ -60,6 +65,9 @@ func newPutCommand(s *shell.Session) *cobra.Command {
 
 	getValue := func(args []string) ([]byte, error) {
 		if !cmd.Flags().Changed("value") {
+			if api.IsJSON(*contentType) {
+				return readJSONArgument(s, args)
+			}
 			return readValueArgument(s, args)
 		}
 		if len(args) > 0 {
@@ -103,6 +111,19 @@ func newPutCommand(s *shell.Session) *cobra.Command {
 func looksLikeJSON(value []byte) bool {
 	value = bytes.TrimSpace(value)
 	return bytes.HasPrefix(value, []byte("{")) || bytes.HasPrefix(value, []byte("["))
+}
+
+// readJSONArgument is readValueArgument for JSON, which it converts to UTF-8 without a byte order mark.
+func readJSONArgument(s *shell.Session, args []string) ([]byte, error) {
+	content, err := readValueArgument(s, args)
+	if err != nil {
+		return nil, err
+	}
+	text, err := textfile.Text(content)
+	if err != nil {
+		return nil, shell.UsageError(err)
+	}
+	return text, nil
 }
 
 // readValueArgument returns the value for the optional last argument of put and patch: the contents

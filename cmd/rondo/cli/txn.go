@@ -53,7 +53,7 @@ func newTxnCommand(s *shell.Session) *cobra.Command {
 		if len(args) == 0 {
 			args = []string{"-"}
 		}
-		text, err := readValueArgument(s, args)
+		text, err := readJSONArgument(s, args)
 		if err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 // Credentials holds the global flags for authentication and TLS.
@@ -136,7 +137,7 @@ func ReadSecret(path string) (*secret.Secret, error) {
 
 // readCAFile returns a TLS configuration that trusts the CA certificates in a PEM file.
 func readCAFile(path string) (*tls.Config, error) {
-	content, err := os.ReadFile(path)
+	content, err := textfile.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
@@ -174,7 +175,7 @@ func (s *Session) UserPassword(user string) (string, error) {
 
 // readPasswordFile reads a password, and warns if the file is world-readable.
 func (s *Session) readPasswordFile(path string) (string, error) {
-	content, err := os.ReadFile(path)
+	content, err := textfile.ReadFile(path)
 	if err != nil {
 		return "", fmt.Errorf("read the password: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 // maxOperations bounds the size of the history, approximately. If the default pace would produce
@@ -150,7 +151,7 @@ func checkHistory(s *shell.Session, path string) (_ *verify.Result, err error) {
 		defer file.Close()
 		in = file
 	}
-	ops, err := check.Load(in)
+	ops, err := check.Load(textfile.NewReader(in))
 	if err != nil {
 		return nil, shell.UsageError(fmt.Errorf("--check %s: %w", path, err))
 	}
