@@ -201,6 +201,12 @@ func (l *Location) verifyFiles(ctx context.Context, files []File) (map[File]*Fil
 		if _, err := l.store.Get(ctx, ownerPath); err != nil {
 			return err
 		}
+		if !errors.As(err, new(*FileError)) {
+			_, err = readVerified(ctx, l.store, file) // an outage may have ended just now
+		}
+		if err == nil {
+			return nil
+		}
 		fileErr, isClassified := errors.AsType[*FileError](err)
 		if !isClassified {
 			fileErr = &FileError{File: file.path(), Err: fmt.Errorf("%w: %w", store.ErrUnreadable, err)}

@@ -4,8 +4,10 @@
 //
 // The files:
 //
-//	store.go      the Store interface, and Open
-//	dir.go        a local directory
-//	s3.go         S3 and compatible servers, with retries and resumed downloads
-//	transport.go  HTTP transports for S3: stall detection, and endpoints with a path
+//	store.go           the Store interface, and Open
+//	dir.go             a local directory
+//	s3.go              S3 and compatible servers, with retries and resumed downloads
+//	credentials.go     the sources of S3 credentials
+//	response_guard.go  tells the responses of S3 from those of a proxy
+//	transport.go       HTTP transports for S3: stall detection, and endpoints with a path
 package store

@@ -8,19 +8,21 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
-	"os"
+	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/textfile"
 )
 
 const (
@@ -38,6 +40,9 @@ type s3Store struct {
 	client *minio.Client
 	bucket string
 	prefix string // empty, or ends with a slash
+
+	// lookup is a minio.BucketLookupType: whether the bucket is named in the host or in the path.
+	lookup atomic.Int32
 }
 
 // openS3 reads its settings from the same places as the AWS CLI: the AWS_* variables and, for
@@ -56,7 +61,18 @@ func openS3(bucket, path string, env func(string) (string, bool)) (Store, error)
 		return nil, err
 	}
 	region := cmp.Or(variable("AWS_REGION"), variable("AWS_DEFAULT_REGION"))
-	return NewS3(endpoint, region, bucket, path, transport)
+	lookup, isKnown := addressingStyles[cmp.Or(variable("AWS_S3_ADDRESSING_STYLE"), "auto")]
+	if !isKnown {
+		return nil, errors.New("AWS_S3_ADDRESSING_STYLE is not valid: use auto, path or virtual")
+	}
+	return newS3(endpoint, region, bucket, path, transport, lookup)
+}
+
+// addressingStyles has the values of the AWS CLI's setting s3.addressing_style.
+var addressingStyles = map[string]minio.BucketLookupType{
+	"auto":    minio.BucketLookupAuto, // the path, except at AWS, Google and Alibaba
+	"path":    minio.BucketLookupPath,
+	"virtual": minio.BucketLookupDNS,
 }
 
 // parseEndpoint reads the address of an S3 server. The scheme defaults to https.
@@ -88,7 +104,7 @@ func newTransport(caBundle string) (*http.Transport, error) {
 	if caBundle == "" {
 		return transport, nil
 	}
-	pem, err := os.ReadFile(caBundle)
+	pem, err := textfile.ReadFile(caBundle)
 	if err != nil {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 	}
@@ -103,20 +119,32 @@ func newTransport(caBundle string) (*http.Transport, error) {
 // NewS3 returns the store below a path in a bucket, which it reaches through transport. It takes only the
 // credentials from the environment.
 func NewS3(endpoint *url.URL, region, bucket, path string, transport http.RoundTripper) (Store, error) {
+	return newS3(endpoint, region, bucket, path, transport, minio.BucketLookupAuto)
+}
+
+func newS3(endpoint *url.URL, region, bucket, path string, transport http.RoundTripper, lookup minio.BucketLookupType) (Store, error) {
 	if err := s3utils.CheckValidBucketName(bucket); err != nil {
 		return nil, fmt.Errorf("s3://%s: %w", bucket, err)
 	}
+	if path != "" {
+		path += "/"
+	}
+	s := &s3Store{bucket: bucket, prefix: path}
+	if endpoint.Path != "" && lookup == minio.BucketLookupAuto {
+		lookup = minio.BucketLookupPath
+	}
+	s.lookup.Store(int32(lookup))
 	options := &minio.Options{
-		Creds: credentials.NewChainCredentials([]credentials.Provider{
-			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
-		}),
+		Creds:      newCredentials(transport),
 		Secure:     endpoint.Scheme == "https",
 		Region:     region,
-		Transport:  stallGuard{transport},
+		Transport:  responseGuard{stallGuard{transport}},
 		MaxRetries: requestsPerAttempt,
+		BucketLookupViaURL: func(url.URL, string) minio.BucketLookupType {
+			return minio.BucketLookupType(s.lookup.Load())
+		},
 	}
 	if endpoint.Path != "" {
-		options.BucketLookup = minio.BucketLookupPath
 		options.Transport = &pathPrefixer{
 			next:        options.Transport,
 			endpoint:    endpoint,
@@ -127,10 +155,8 @@ func NewS3(endpoint *url.URL, region, bucket, path string, transport http.RoundT
 	if err != nil {
 		return nil, fmt.Errorf("S3 at %s: %w", endpoint, err)
 	}
-	if path != "" {
-		path += "/"
-	}
-	return &s3Store{client, bucket, path}, nil
+	s.client = client
+	return s, nil
 }
 
 // Put writes an object.
@@ -144,7 +170,7 @@ func (s *s3Store) Put(ctx context.Context, name string, data []byte) error {
 		// signed again by pathPrefixer.
 		DisableContentSha256: true,
 	}
-	err := retry(ctx, func() (bool, error) {
+	err := s.retry(ctx, func() (bool, error) {
 		_, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, bytes.NewReader(data), int64(len(data)), options)
 		return false, err
 	})
@@ -156,7 +182,7 @@ func (s *s3Store) Put(ctx context.Context, name string, data []byte) error {
 func (s *s3Store) Get(ctx context.Context, name string) ([]byte, error) {
 	var received bytes.Buffer
 	furthest := 0
-	err := retry(ctx, func() (bool, error) {
+	err := s.retry(ctx, func() (bool, error) {
 		err := s.downloadRemainder(ctx, name, &received)
 		progressed := received.Len() > furthest
 		furthest = max(furthest, received.Len())
@@ -180,7 +206,8 @@ func (s *s3Store) downloadRemainder(ctx context.Context, name string, received *
 			return err
 		}
 	}
-	body, _, header, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, s.prefix+name, options)
+	before := received.Len()
+	body, info, header, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, s.prefix+name, options)
 	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable && received.Len() > 0 {
 		return nil // the connection broke after the last byte
 	}
@@ -191,14 +218,22 @@ func (s *s3Store) downloadRemainder(ctx context.Context, name string, received *
 		received.Reset() // the server sends the whole object
 	}
 	_, err = received.ReadFrom(body)
-	return errors.Join(err, body.Close())
+	err = errors.Join(err, body.Close())
+	if err != nil || info.Size >= 0 || received.Len() == before {
+		return err
+	}
+	// Without a Content-Length, only another request tells whether a proxy has cut the body off.
+	if received.Len() < before {
+		return io.ErrUnexpectedEOF
+	}
+	return s.downloadRemainder(ctx, name, received)
 }
 
 // List returns the objects in a directory, and resumes an interrupted listing where it stopped.
 func (s *s3Store) List(ctx context.Context, dir string) ([]File, error) {
 	var files []File
 	options := minio.ListObjectsOptions{Prefix: s.prefix + dir + "/"}
-	err := retry(ctx, func() (bool, error) {
+	err := s.retry(ctx, func() (bool, error) {
 		progressed := false
 		for object := range s.client.ListObjectsIter(ctx, s.bucket, options) {
 			if object.Err != nil {
@@ -221,7 +256,7 @@ func (s *s3Store) List(ctx context.Context, dir string) ([]File, error) {
 
 // Remove removes an object.
 func (s *s3Store) Remove(ctx context.Context, name string) error {
-	err := retry(ctx, func() (bool, error) {
+	err := s.retry(ctx, func() (bool, error) {
 		return false, s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
 	})
 	err = s.wrapError("remove", name, err)
@@ -231,15 +266,23 @@ func (s *s3Store) Remove(ctx context.Context, name string) error {
 	return err
 }
 
+// needsVirtualHost matches the errors with which services refuse a bucket's name in the path. They have
+// no common code.
+var needsVirtualHost = regexp.MustCompile(`(?i)virtual.?host|path.?style|InvalidPathAccess|SecondLevelDomain`)
+
 // retry repeats an operation until it succeeds, fails permanently, or has failed maxAttempts times
 // in a row without progress.
-func retry(ctx context.Context, attempt func() (progressed bool, err error)) error {
+func (s *s3Store) retry(ctx context.Context, attempt func() (progressed bool, err error)) error {
 	policy := pacing.Retry{
 		Attempts:    maxAttempts,
 		Backoff:     pacing.Backoff{Initial: firstBackoff, Max: longestBackoff, Jitter: true},
 		IsTemporary: isTransient,
 	}
 	err := policy.Do(ctx, attempt)
+	if response := minio.ToErrorResponse(err); needsVirtualHost.MatchString(response.Code + " " + response.Message) {
+		s.lookup.CompareAndSwap(int32(minio.BucketLookupAuto), int32(minio.BucketLookupDNS))
+		err = policy.Do(ctx, attempt)
+	}
 	if err != nil && ctx.Err() == nil && isTransient(err) {
 		return fmt.Errorf("giving up after %d attempts: %w", maxAttempts, err)
 	}
@@ -252,8 +295,8 @@ func isTransient(err error) bool {
 		return false
 	}
 	var response minio.ErrorResponse
-	if !errors.As(err, &response) {
-		return true // a network error
+	if !errors.As(err, &response) || response.StatusCode == 0 {
+		return true // a network error, no credentials, or a response that is not S3's
 	}
 	switch response.Code {
 	case "RequestTimeout", "IncompleteBody", "BadDigest", "ExpiredToken":

@@ -81,9 +81,6 @@ type pathPrefixer struct {
 
 // RoundTrip sends a request below the path of the endpoint.
 func (p *pathPrefixer) RoundTrip(request *http.Request) (*http.Response, error) {
-	if request.URL.Hostname() != p.endpoint.Hostname() {
-		return p.next.RoundTrip(request) // the library fetches the credentials of a role
-	}
 	request = request.Clone(request.Context())
 	request.URL.RawPath = p.endpoint.EscapedPath() + request.URL.EscapedPath()
 	request.URL.Path = p.endpoint.Path + request.URL.Path
@@ -98,7 +95,7 @@ func (p *pathPrefixer) RoundTrip(request *http.Request) (*http.Response, error) 
 		if request.Body != nil {
 			err = errors.Join(err, request.Body.Close())
 		}
-		return nil, fmt.Errorf("get S3 credentials: %w", err)
+		return nil, fmt.Errorf("sign the request: %w", err)
 	}
 	region := path.Base(scope)
 	return p.next.RoundTrip(signer.SignV4(*request, keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken, region))
