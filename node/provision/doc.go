@@ -20,6 +20,7 @@
 // Files:
 //
 //	file.go         reading and validating the files
+//	json.go         reading a file that is JSON
 //	ledger.go       the record of what was applied
 //	versions.go     telling an edit from an outdated copy
 //	users.go        what an edit does to users

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
@@ -106,6 +107,13 @@ func (p *parser) parseFile() error {
 		return err
 	}
 	p.spec.isBlank = len(bytes.TrimSpace(content)) == 0
+	if json.Valid(content) && utf8.Valid(content) { // the YAML parser reports any other encoding
+		document, err := parseJSON(content)
+		if err != nil {
+			return fmt.Errorf("%s: %w", p.path, err)
+		}
+		return p.forEachField(document, p.parseSection)
+	}
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	for {
 		var document yaml.Node

@@ -24,6 +24,24 @@ func load(t *testing.T, text string) (Spec, error) {
 	return Load("p.yaml", "admin")
 }
 
+func TestJSONFile(t *testing.T) {
+	want, err := load(t, "buckets: {a: {n: 5, sloppy: true, index: ['1', 😀]}, b: }\nusers: {u: {password_file: strong, grants: []}}")
+	require.NoError(t, err)
+	got, err := load(t, "\ufeff\t"+`{"buckets": {"a": {"n": 5, "sloppy": true, "index": ["1", "\ud83d\ude00"]}, "b": null},
+		"users": {"u": {"password_file": ".\/strong", "grants": []}}}`)
+	require.NoError(t, err)
+	require.NoError(t, got.Check())
+	assert.Equal(t, want.buckets, got.buckets)
+	assert.Equal(t, want.users, got.users)
+
+	got, err = load(t, "{\"buckets\": {\r\n\t\"a\": {\"n\": 3, \"m\": 3}}}")
+	require.NoError(t, err)
+	assert.ErrorContains(t, got.Check(), "p.yaml:2: bucket a: unknown field in column 16")
+
+	_, err = load(t, `{"buckets": {"a": {"index": ["st`+"\xf8"+`rre"]}}}`)
+	assert.ErrorContains(t, err, "UTF-8")
+}
+
 func TestValidFiles(t *testing.T) {
 	for text, buckets := range map[string]int{
 		"":                                0,
