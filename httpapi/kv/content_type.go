@@ -64,7 +64,7 @@ func storedContentType(declared string, value []byte) (string, error) {
 	if declared == "" || declared == fetchDefaultType {
 		detected := detectContentType(value)
 		if detected != vclock.TypeJSON && isJSONInAnotherEncoding(value) {
-			return "", problem.Invalid("the value is JSON, but has a byte order mark or an encoding other than UTF-8, so no index or patch could read it: save it as UTF-8 without the mark (rondo put --content-type application/json removes one), or declare the type application/octet-stream to store the bytes")
+			return "", problem.Invalid("the value is JSON, but has a byte order mark or an encoding other than UTF-8, so no index or patch could read it: save it as UTF-8 without the mark, or declare the type application/octet-stream to store the bytes")
 		}
 		if detected == vclock.TypeJSON && declared == fetchDefaultType {
 			return "", problem.Invalid(`the body could be text or JSON, because fetch sends the Content-Type %s for any string: set "Content-Type: application/json" or "Content-Type: text/plain"`, fetchDefaultType)
