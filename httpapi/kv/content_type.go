@@ -1,8 +1,6 @@
 package kv
 
 import (
-	"bytes"
-	"encoding/json"
 	"mime"
 	"net/http"
 	"strings"
@@ -11,7 +9,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/internal/textfile"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -61,12 +58,12 @@ func checkDeclaredType(contentType string) (string, error) {
 // storedContentType returns the content type with which a value is stored: the declared one or, if
 // that is "", one detected from the bytes. A value that is declared as JSON must be valid JSON.
 func storedContentType(declared string, value []byte) (string, error) {
-	if declared == "" || declared == fetchDefaultType {
+	if declared == "" {
+		return detectContentType(value), nil
+	}
+	if declared == fetchDefaultType {
 		detected := detectContentType(value)
-		if detected != vclock.TypeJSON && isJSONInAnotherEncoding(value) {
-			return "", problem.Invalid("the value is JSON, but has a byte order mark or an encoding other than UTF-8, so no index or patch could read it: save it as UTF-8 without the mark, or declare the type application/octet-stream to store the bytes")
-		}
-		if detected == vclock.TypeJSON && declared == fetchDefaultType {
+		if detected == vclock.TypeJSON {
 			return "", problem.Invalid(`the body could be text or JSON, because fetch sends the Content-Type %s for any string: set "Content-Type: application/json" or "Content-Type: text/plain"`, fetchDefaultType)
 		}
 		return detected, nil
@@ -103,19 +100,6 @@ func detectContentType(value []byte) string {
 		return vclock.TypeText
 	}
 	return vclock.TypeBytes
-}
-
-// isJSONInAnotherEncoding reports whether value would be a JSON object or array, had it been saved as
-// plain UTF-8.
-func isJSONInAnotherEncoding(value []byte) bool {
-	if textfile.HasMark(value) {
-		value = textfile.Decode(value)
-	} else if utf8.Valid(value) {
-		return false
-	}
-	value = bytes.TrimSpace(value)
-	isDocument := bytes.HasPrefix(value, []byte("{")) || bytes.HasPrefix(value, []byte("["))
-	return isDocument && json.Valid(value) // which accepts any bytes in a string
 }
 
 // mediaType returns a content type without its parameters, in lower case.

@@ -2,11 +2,13 @@ package cli
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -85,6 +87,9 @@ func newPutCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if *contentType == "" && isJSONInAnotherEncoding(value) {
+			return shell.UsageError(errors.New("the value is JSON with a byte order mark or an encoding other than UTF-8, which no index or patch could read: save it as UTF-8 without a mark, or add --content-type application/json to convert a file that has a mark, or --content-type application/octet-stream to keep the bytes"))
+		}
 		options.ContentType = *contentType
 		options.Context, err = f.loadContext()
 		if err != nil {
@@ -111,6 +116,16 @@ func newPutCommand(s *shell.Session) *cobra.Command {
 func looksLikeJSON(value []byte) bool {
 	value = bytes.TrimSpace(value)
 	return bytes.HasPrefix(value, []byte("{")) || bytes.HasPrefix(value, []byte("["))
+}
+
+// isJSONInAnotherEncoding reports whether value would be a JSON object or array, had it been saved as
+// plain UTF-8.
+func isJSONInAnotherEncoding(value []byte) bool {
+	if !textfile.HasMark(value) && utf8.Valid(value) {
+		return false
+	}
+	text := textfile.Decode(value)
+	return looksLikeJSON(text) && json.Valid(text) // which accepts any bytes in a string
 }
 
 // readJSONArgument is readValueArgument for JSON, which it converts to UTF-8 without a byte order mark.
