@@ -65,7 +65,7 @@ not JSON
 
 {"key":"old","value":1,"expires":"1999-01-01T00:00:00Z"}
 {"id":"k"}
-{"key":"k","value":2}`)
+{"key":"last","value":2}`)
 		var failure api.Problem
 		a.decode(response, &failure)
 		assert.Equal(t, "400 invalid_argument unknown", response.summary())
@@ -75,7 +75,7 @@ not JSON
 		failure.Import.Failures = nil
 		assert.Equal(t, &api.ImportResult{Lines: 7, Imported: 2, Bytes: 2, Blank: 1, Expired: 1, Failed: 3}, failure.Import)
 		assert.Contains(t, a.call("n1", http.MethodPost, "import/b", `[["k",3]]`).Detail, "not a JSON object")
-		a.wantValue("n2", "kv/b/k", "2")
+		a.wantValue("n2", "kv/b/last", "2")
 	})
 }
 
