@@ -300,7 +300,11 @@ func TestTransfersUseTheGrantsOfTheirUser(t *testing.T) {
 		failure := problemOn(t, p.hold(rawRequest(alice, "POST /v1/import/b", importLine+`{"key":"other","value":1}`)))
 		assert.Contains(t, failure.Detail, "line 2: user alice may not write this key")
 		assert.Equal(t, http.StatusForbidden, p.status(rawRequest(alice, "GET /v1/export/b", "")))
-		assert.Equal(t, http.StatusOK, p.status(rawRequest(alice, "GET /v1/export/b?prefix=k", "")))
+		export := p.hold(rawRequest(alice, "GET /v1/export/b?prefix=k", "", "Connection: close"))
+		defer export.Close()
+		response, err := io.ReadAll(export) // leaving earlier would abort it
+		require.NoError(t, err)
+		assert.Contains(t, string(response), "200 OK")
 
 		other, err := s.LocalClient().Get(t.Context(), "b", "other")
 		require.NoError(t, err)
