@@ -176,6 +176,8 @@ func (s *objectScanner) version() (v api.Value) {
 
 	var err error
 	switch {
+	case encoded != nil && embedded != nil:
+		s.fail() // api.Value compares the two
 	case encoded != nil:
 		v.Data, err = api.DecodeBase64(string(encoded))
 	case embedded == nil:
@@ -187,7 +189,7 @@ func (s *objectScanner) version() (v api.Value) {
 	default:
 		v.Data, err = jsontext.Unquote(embedded)
 	}
-	if err != nil {
+	if err != nil || v.Data == nil {
 		s.fail()
 	}
 	return v
