@@ -72,7 +72,7 @@ var APITerms = Terms{
 	Salvage:       "salvage=true",
 	NewestSibling: "siblings=newest",
 	Duplicates:    "duplicates=",
-	MoreTempSpace: `free space in the node's data directory, or run "rondo import" on another machine`,
+	MoreTempSpace: "free space in the node's data directory, or send the request to another node",
 	Input:         input.Terms{Format: "format", KeyField: "key_field", NumberField: "number_field", JSONField: "json_field"},
 }
 
