@@ -48,6 +48,13 @@ func TestLongFieldsAreNotDecoded(t *testing.T) {
 	assert.Equal(t, longestKey, rec.Key)
 }
 
+func TestDeepestValueIsRead(t *testing.T) {
+	deepest := strings.Repeat("[", api.MaxJSONDepth) + strings.Repeat("]", api.MaxJSONDepth)
+	rec, err := readOne(t, `{"key":"k","values":[{"value":`+deepest+`}]}`)
+	require.NoError(t, err)
+	assert.Equal(t, deepest, string(rec.Values[0].Data))
+}
+
 func TestExportFormatLosesNoField(t *testing.T) {
 	for line, cause := range map[string]string{
 		`{"db":0,"key":"s","ttl":3600,"type":"string","value":"ann"}`:       `unknown field "db"`,

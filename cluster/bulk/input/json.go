@@ -222,6 +222,9 @@ func checkObject(line int64, text []byte, terms Terms) error {
 	if !isObject {
 		return &RecordError{line, fmt.Errorf("not a JSON object: if the input is not JSON Lines, set %s to csv, tsv or json", terms.Format)}
 	}
+	if json.Valid(text) {
+		return nil // an export adds levels to a value of the largest depth; the nodes check each value
+	}
 
 	text = bytes.TrimRight(text, whiteSpace)
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &struct{}{})); ok {
