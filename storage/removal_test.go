@@ -56,6 +56,20 @@ func TestRemovedDirectoryFailsTheStore(t *testing.T) {
 	}
 }
 
+func TestWriteToADeletedDirectoryIsNotDurable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // a goroutine of goleveldb outlives Close
+		dir := filepath.Join(t.TempDir(), "data")
+		s := mustOpen(t, Config{Dir: dir})
+		synctest.Wait()
+		require.NoError(t, os.RemoveAll(dir))
+
+		assert.NoError(t, s.Merge(testKey(1), object(7, 1, "v")))
+		assert.ErrorIs(t, s.db.syncAndWait(), ErrDirectoryLost)
+		assert.ErrorIs(t, s.Close(), ErrDirectoryLost)
+	})
+}
+
 func TestCopiesAndTransientErrorsAreNoRemoval(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := mustOpen(t, Config{Dir: dir})

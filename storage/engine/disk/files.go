@@ -18,6 +18,11 @@ const probeName = "PROBE"
 // deletes large files in the background, and restores those that another program has deleted.
 type Files struct {
 	storage.Storage
+
+	// CheckDirectory, unless nil, is called when a deleted journal is synced, and its error fails that sync.
+	// It must be set before the database is opened.
+	CheckDirectory func() error
+
 	dir     *os.File // stays open, so that a sync never fails for lack of file descriptors
 	probe   *os.File // likewise
 	deleter *fileDeleter

@@ -41,10 +41,19 @@ func (r *restorableFile) Write(p []byte) (int, error) {
 func (r *restorableFile) Sync() error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if err := r.file.Sync(); err != nil || r.fd.Type != storage.TypeManifest {
+	if err := r.file.Sync(); err != nil {
 		return err
 	}
-	return r.files.SyncDir()
+	if r.fd.Type == storage.TypeManifest {
+		return r.files.SyncDir()
+	}
+
+	// A deleted journal can be restored, unless its directory is gone too.
+	info, err := r.file.Stat()
+	if err == nil && isUnlinked(info) && r.files.CheckDirectory != nil {
+		return r.files.CheckDirectory()
+	}
+	return err
 }
 
 // Fd returns the descriptor for writeback.

@@ -22,3 +22,6 @@ func syncOpenDir(*os.File) error { return nil }
 
 // hasOtherLinks assumes that a file has other hard links, because they cannot be counted here.
 func hasOtherLinks(fs.FileInfo) bool { return true }
+
+// isUnlinked is false, because links cannot be counted here.
+func isUnlinked(fs.FileInfo) bool { return false }

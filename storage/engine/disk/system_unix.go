@@ -57,6 +57,12 @@ func hasOtherLinks(info fs.FileInfo) bool {
 	return ok && st.Nlink > 1
 }
 
+// isUnlinked reports whether an open file has been deleted.
+func isUnlinked(info fs.FileInfo) bool {
+	st, ok := info.Sys().(*syscall.Stat_t)
+	return ok && st.Nlink == 0
+}
+
 // OpenFileLimit returns how many files the process may open.
 func OpenFileLimit() (int, error) {
 	var limit syscall.Rlimit
