@@ -81,7 +81,8 @@ func (p *operationsPlanner) restoreBesideLeftovers() {
 func (p *operationsPlanner) deleteDuringRemoval() {
 	member := pick(p.random, p.membersOf(p.removable()...)...)
 	other := pick(p.random, allExcept(p.membersOf(p.regions...), member)...)
-	p.add("wait 10s")                                                    // for the rounds of garbage collection that earlier deletes cause
+	// Wait for the rounds of garbage collection that earlier deletes cause.
+	p.add("wait 10s")
 	p.add("puts %s gone 12 v w=all dw=1", pick(p.random, member, other)) // dw=1 omits the majority mark
 	p.add("wait 20s")
 	p.separate(member)

@@ -30,7 +30,8 @@ func (s *Store) convertFormat1() error {
 	for _, space := range []byte{record.SpaceData, record.SpaceHint, record.SpaceCallerMetadata} {
 		// Each batch has its own scan, because an open one keeps obsolete tables on disk.
 		for rest := record.KeySpaceRange(space); rest.Start != nil; {
-			if rest.Start, err = s.convertBatch(rest); err != nil {
+			rest.Start, err = s.convertBatch(rest)
+			if err != nil {
 				return err
 			}
 		}
