@@ -1,14 +1,18 @@
 package storage
 
 import (
+	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -80,5 +84,54 @@ func TestOnChangeIsCalled(t *testing.T) {
 		since, err = s.Tombstones().ExpiredSince(since, found)
 		require.NoError(t, err)
 		check("at "+now.String(), step.want...)
+	}
+}
+
+func TestExpiryOfEachSiblingIsReported(t *testing.T) {
+	for _, isOldDirectory := range []bool{false, true} {
+		start := time.Unix(1e9, 0)
+		var elapsed atomic.Int64
+		cfg := small(t, memdisk.New())
+		cfg.Now = func() time.Time { return start.Add(time.Duration(elapsed.Load())) }
+		s := mustOpen(t, cfg)
+		expiring := func(seconds uint64) vclock.Sibling {
+			return vclock.Sibling{Expiry: uint64(start.UnixNano()) + seconds*1e9}
+		}
+		replace := func(name string, siblings ...vclock.Sibling) {
+			_, _, err := s.Update(ring.NewKey("b", name), func(o vclock.Object, _ uint64) (vclock.Object, error) {
+				replaced := o.Clock
+				for i, sibling := range siblings {
+					sibling.Time = uint64(start.UnixNano()) + uint64(i)
+					o, _ = o.Put(s.Incarnation(), replaced, sibling)
+				}
+				return o, nil
+			})
+			require.NoError(t, err)
+		}
+		replace("three", expiring(10), expiring(20), vclock.Sibling{})
+		replace("mixed", expiring(30), vclock.Sibling{Tombstone: true}, vclock.Sibling{})
+		replace("resolved", expiring(10), expiring(20))
+		replace("resolved", vclock.Sibling{})
+		if isOldDirectory {
+			require.NoError(t, s.db.scan(record.KeySpaceRange(record.SpaceSiblingExpiries), func(dbKey, _ []byte) error {
+				return s.db.Delete(dbKey, nil)
+			}))
+		}
+		mustClose(t, s)
+		s = mustOpen(t, cfg)
+
+		var got []string
+		var since uint64
+		for second := range 60 {
+			elapsed.Store(int64(second) * 1e9)
+			if second == 40 {
+				replace("late", expiring(50), vclock.Sibling{})
+			}
+			var err error
+			since, err = s.Tombstones().ExpiredSince(since, func(_, name string) { got = append(got, fmt.Sprint(name, " ", second)) })
+			require.NoError(t, err)
+		}
+		assert.Equal(t, []string{"three 11", "three 21", "mixed 31", "late 51"}, got, "old directory: %v", isOldDirectory)
+		mustClose(t, s)
 	}
 }
