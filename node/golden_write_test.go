@@ -247,6 +247,7 @@ var recordsNotInCluster = []string{
 	"MetaRegrouping",
 	"MetaDivergent",
 	"MetaLogGeneration",
+	"MetaSiblingExpiries", // written only while somebody watches
 	// Written only during a ring change that has lost a majority.
 	"MetaWaiver",
 }
