@@ -43,17 +43,19 @@ type Impairment struct {
 
 // What an impairment can affect.
 const (
-	AffectsReads        = "reads"        // the node does not count in read quorums
-	AffectsWrites       = "writes"       // it does not count in write quorums
-	AffectsLinearizable = "linearizable" // it does not count for linearizable keys and transactions
-	AffectsChanges      = "changes"      // it does not vote on changes of the ring, buckets and users
-	AffectsClients      = "clients"      // it is not ready, so clients should use other nodes
+	AffectsReads        = "reads"         // the node does not count in read quorums
+	AffectsWrites       = "writes"        // it does not count in write quorums
+	AffectsLinearizable = "linearizable"  // it does not count for linearizable keys and transactions
+	AffectsChanges      = "changes"       // it does not vote on changes of the ring, buckets and users
+	AffectsClients      = "clients"       // it is not ready, so clients should use other nodes
+	AffectsSomeRequests = "some_requests" // it stays ready and counts in quorums, but refuses what the message says
 )
 
 // The causes of impairments.
 const (
 	CauseAbstaining       = "abstaining"         // the node may have forgotten votes
 	CauseClock            = "clock"              // its clock is far from that of the majority
+	CauseClocksDisagree   = "clocks_disagree"    // it cannot tell which clock is right
 	CauseCompactionBehind = "compaction_behind"  // it receives far more writes than it can compact
 	CauseDiskFailed       = "disk_failed"        // its disk returns errors
 	CauseDiskFull         = "disk_full"          // its free space is below the reserve
@@ -71,6 +73,7 @@ const (
 	CauseStopping         = "stopping"           // it is shutting down
 	CauseUnreachable      = "unreachable"        // other nodes cannot connect to it
 	CauseUnresponsive     = "unresponsive"       // it did not report its state in time
+	CauseUsersUnconfirmed = "users_unconfirmed"  // no majority has confirmed its users since it started
 )
 
 // Warning is a problem that needs an operator's attention. It is listed until its cause is gone.

@@ -80,5 +80,9 @@ func TestUnconfirmedUsersDoNotStayInTheirRegion(t *testing.T) {
 		a.do("drain n3", "cut-region us", "start n3", "wait 15s")
 		assert.Contains(t, a.call("n3", http.MethodPut, "kv/b/k?w=local", "1", shop...).Detail, "has not confirmed its users")
 		a.ok("n3", http.MethodPut, "kv/near/k?w=local", "1", shop...)
+		assert.Contains(t, causesIn(a.healthSeenBy("n3")), "n3 "+api.CauseUsersUnconfirmed)
+
+		a.do("heal", "reconnected", "wait 5s")
+		assert.Empty(t, a.healthSeenBy("n3").Impairments)
 	})
 }

@@ -43,9 +43,11 @@ func (in *instance) confirmLayout(ctx context.Context) {
 		if in.topology.IsNewest(attempt, in.Layout()) {
 			cancel()
 			close(in.layoutConfirmed)
+			in.failsToConfirmLayout.Store(false)
 			return
 		}
 		<-attempt.Done()
 		cancel()
+		in.failsToConfirmLayout.Store(true)
 	}
 }

@@ -271,6 +271,9 @@ func (e *evaluation) summarize(ring *api.Ring) {
 		if e.regions.isMultiRegion() {
 			working = "quorum and linearizable requests"
 		}
+		if len(nodesWith(e.impairedUp, api.CauseClocksDisagree)) > 0 {
+			working = "other " + working
+		}
 		e.Status = Degraded
 		e.Message = fmt.Sprintf("Degraded: %s; %s continue; %s.", causes, working, e.describeNextFailure(atRisk))
 		needed := slices.DeleteFunc(slices.Clone(down), func(name string) bool { return !slices.Contains(e.awaited, name) })

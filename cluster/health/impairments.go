@@ -110,12 +110,14 @@ func needsAttention(member api.Member, impairment api.Impairment) bool {
 var causeTexts = map[string]struct{ one, several string }{
 	api.CauseAbstaining:       {"%s cannot vote yet", "%s cannot vote yet"},
 	api.CauseClock:            {"the clock of %s is wrong", "the clocks of %s are wrong"},
+	api.CauseClocksDisagree:   {"%s refuses requests that depend on a TTL", "%s refuse requests that depend on a TTL"},
 	api.CauseDiskFailed:       {"the disk of %s is failing", "the disks of %s are failing"},
 	api.CauseDiskFull:         {"the disk of %s is full", "the disks of %s are full"},
 	api.CauseDiskStalled:      {"the disk of %s is stalled", "the disks of %s are stalled"},
 	api.CauseLargePacketsLost: {"large packets to or from %s are lost", "large packets to or from %s are lost"},
 	api.CauseUnreachable:      {"some nodes cannot reach %s", "some nodes cannot reach %s"},
 	api.CauseUnresponsive:     {"%s does not respond", "%s do not respond"},
+	api.CauseUsersUnconfirmed: {"%s refuses users who lower the consistency level", "%s refuse users who lower the consistency level"},
 }
 
 // describeImpairments returns one phrase for each cause, and sentences with the details of its first node.

@@ -3,6 +3,7 @@ package topology
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -46,6 +47,9 @@ func (m *Manager) SafeToStop(ctx context.Context, node string) (api.SafeToStop, 
 		out.Reasons = append(out.Reasons, s.describeQuorumRisks(n.ID)...)
 		if risk := s.describeMajorityRisk(n.ID); risk != "" {
 			out.Reasons = append(out.Reasons, risk)
+		}
+		if s.node(n.ID).Alive && s.servesSomeRequestsAlone(n.ID, responses[n.ID].Impairments) {
+			out.Reasons = append(out.Reasons, fmt.Sprintf("%s serves requests that the other nodes of its region refuse, and may refuse them too after a restart", out.Node))
 		}
 	}
 	if len(out.Reasons) > 0 {
@@ -107,6 +111,26 @@ func (s *stopPlanner) countAvailable(ids []ring.NodeID, stopping ring.NodeID, ki
 		}
 	}
 	return available
+}
+
+// servesSomeRequestsAlone reports whether all other live members of a node's region have a cause of
+// api.AffectsSomeRequests that is not among its own impairments. Stopping a node that has the same cause loses
+// nothing, and may be the remedy.
+func (s *stopPlanner) servesSomeRequestsAlone(stopping ring.NodeID, own []api.Impairment) bool {
+	others := s.layout.FilterByRegion(s.liveMembers(), s.layout.RegionOf(stopping))
+	others = slices.DeleteFunc(others, func(id ring.NodeID) bool { return id == stopping })
+	refusing := map[string]int{} // by cause
+	for _, id := range others {
+		for _, impairment := range s.impairments[id] {
+			if slices.Contains(impairment.Affects, api.AffectsSomeRequests) {
+				refusing[impairment.Cause]++
+			}
+		}
+	}
+	for _, impairment := range own {
+		delete(refusing, impairment.Cause)
+	}
+	return slices.Contains(slices.Collect(maps.Values(refusing)), len(others))
 }
 
 // describeMajorityRisk describes how the voters would lose their majority if a node stopped, or
