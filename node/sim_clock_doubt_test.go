@@ -72,7 +72,10 @@ func (a *apiTest) wantDoubtAboutSessions(node string) {
 	a.wantClockRefusal(node, http.MethodPut, "kv/locks/soon", `{}`, "If-None-Match", "*")
 	a.wantClockRefusal(node, http.MethodPost, "txn", `[{"bucket":"locks","get":"soon"},{"bucket":"locks","put":"new","value":1}]`)
 	a.wantClockRefusal(node, http.MethodPost, "txn", `[{"bucket":"locks","put":"new","value":1,"ttl":"1h"}]`)
-	assert.Contains(a.t, a.call(node, http.MethodGet, "cluster/health", "").Body, api.WarningClocksDisagree)
+	summary := a.healthSeenBy(node)
+	assert.Contains(a.t, fmt.Sprint(summary.Warnings), api.WarningClocksDisagree)
+	assert.Equal(a.t, "degraded", summary.Status)
+	assert.Contains(a.t, causesIn(summary), node+" "+api.CauseClocksDisagree)
 }
 
 func (a *apiTest) wantSessions(node string, soon int) {
@@ -159,6 +162,19 @@ func TestAdviceAfterASetbackWorks(t *testing.T) {
 	})
 }
 
+func TestSafeToStopAllowsTheAdviceAfterASetback(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "wait 2s", "clock n1 -5h", "clock n2 -5h", "clock n3 -5h", "wait 3s"}, func(t *testing.T, a *apiTest) {
+		a.wantPage("n1", "/v1/cluster/safe-to-stop?node=n1", `"safe":true`)
+		file := a.s.hosts[0].running().clockFile()
+		a.do("drain n1")
+		require.NoError(t, os.Remove(file))
+		a.restart("n1")
+		a.do("wait 10s")
+		a.wantPage("n1", "/v1/cluster/safe-to-stop?node=n1", "serves requests that the other nodes of its region refuse")
+		a.wantPage("n1", "/v1/cluster/safe-to-stop?node=n2", `"safe":true`)
+	})
+}
+
 func TestNodeThatStartsInAPartitionServesKeysWithATTL(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(_ *testing.T, a *apiTest) {
 		a.createBucket("cache", `{"r":1,"w":1,"ttl":"1h"}`)
@@ -196,5 +212,61 @@ func TestImportUsesTheTimeOfTheCluster(t *testing.T) {
 		}
 		a.wantValue("n1", "kv/imported/k", "1")
 		a.wantValue("n1", "kv/copied/k", "1")
+	})
+}
+
+// pauseBothClocks leaves a node an hour behind without any sign of it, as a pause of its machine does.
+func (a *apiTest) pauseBothClocks(node string) {
+	others := slices.DeleteFunc(slices.Clone(a.s.hosts), func(h *simHost) bool { return h.name == node })
+	for _, h := range others {
+		a.s.adjustClock(h, func(c *simClock) { c.ahead.Add(int64(time.Hour)) })
+	}
+	for _, h := range others {
+		h.running().clock.Compare(a.t.Context())
+	}
+}
+
+func TestWriteJustAfterAPauseOfBothClocksGetsItsWholeTTL(t *testing.T) {
+	type write struct{ bucket, settings, method, path, body string }
+	const lww = `{"resolve":"lww"}`
+	const merge = `{"resolve":"merge"}`
+	writes := []write{
+		{"siblings", `{"r":"quorum"}`, http.MethodPut, "kv/siblings/k?ttl=1m", `{"v":2}`},
+		{"context", `{"r":"quorum"}`, http.MethodPut, "kv/context/k?ttl=1m", `{"v":2}`},
+		{"batch", lww, http.MethodPost, "kv/batch", `[{"put":"k","value":{"v":2},"ttl":"1m"},{"put":"l","value":1}]`},
+		{"merge", merge, http.MethodPatch, "kv/merge/k?ttl=1m", `{"v":{"$add":1}}`},
+		{"merges", merge, http.MethodPost, "kv/merges", `[{"put":"k","value":{"v":2},"ttl":"1m"},{"put":"l","value":{}}]`},
+		{"locks", linearizableSettings, http.MethodPatch, "kv/locks/k?ttl=1m", `{"v":{"$add":1}}`},
+		{"txn", linearizableSettings, http.MethodPost, "txn", `[{"bucket":"txn","put":"k","value":{"v":2},"ttl":"1m"},{"bucket":"txn","put":"l","value":1}]`},
+	}
+	withAPI(t, []string{"cluster 3", "wait 2s"}, func(t *testing.T, a *apiTest) {
+		for _, w := range writes {
+			a.createBucket(w.bucket, w.settings)
+			for _, node := range []string{"n1", "n2", "n3"} { // one of them is the leader
+				key := "kv/" + w.bucket + "/k"
+				a.ok(node, http.MethodPut, key, `{"v":1}`)
+				var header []string
+				if w.bucket == "context" {
+					header = []string{"Rondo-Context", a.ok(node, http.MethodPut, key, `{"v":1}`).Context}
+				}
+				a.pauseBothClocks(node)
+				a.ok(node, w.method, w.path, w.body, header...)
+
+				// The machine's clock catches up.
+				a.do("wait 2s")
+				for _, h := range a.s.hosts {
+					if h.name == node {
+						h.clock.ahead.Add(int64(time.Hour))
+					}
+				}
+				a.do("wait 2s")
+				got := a.call("n1", http.MethodGet, key, "")
+				assert.Equal(t, `{"v":2}`, got.Body, "%s through %s", w.bucket, node)
+			}
+		}
+		a.do("wait 1m")
+		for _, w := range writes {
+			assert.Equal(t, http.StatusNotFound, a.call("n1", http.MethodGet, "kv/"+w.bucket+"/k", "").Status, w.bucket)
+		}
 	})
 }

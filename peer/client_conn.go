@@ -77,6 +77,7 @@ func (c *clientConn) readLoop() error {
 		}
 		c.link.framesIn.Add(1)
 		c.link.client.config.PeerBacklogs.Record(string(c.link.id), admission.Backlog(f.timeout))
+		c.link.client.config.Clock.Observe(f.ringVersion)
 		if f.op == OpPing {
 			continue
 		}

@@ -109,6 +109,9 @@ type Config struct {
 	BackoffMax  time.Duration                                            // longest such delay; default 500 ms
 	MaxPending  int                                                      // calls in flight on one connection; default 65536
 
+	// Clock supplies the time in each response that is sent, and gets that in each one received. It may be nil.
+	Clock Clock
+
 	// PeerBacklogs receives the backlog in each response. It may be nil.
 	PeerBacklogs *admission.Reports
 
@@ -159,6 +162,7 @@ func (c *Config) validate() error {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
 	c.PeerBacklogs = cmp.Or(c.PeerBacklogs, new(admission.Reports))
+	c.Clock = cmp.Or[Clock](c.Clock, noClock{})
 	if c.Backlog == nil {
 		c.Backlog = func() admission.Backlog { return 0 }
 	}
@@ -188,3 +192,15 @@ func (c *Config) validate() error {
 	}
 	return nil
 }
+
+// Clock exchanges the time with other nodes, in nanoseconds since 1970. 0 means that it is unknown, as in all
+// responses of protocol 12. The methods must not block. Package cluster/clock implements it.
+type Clock interface {
+	Report() uint64
+	Observe(reported uint64)
+}
+
+type noClock struct{}
+
+func (noClock) Report() uint64 { return 0 }
+func (noClock) Observe(uint64) {}

@@ -40,7 +40,7 @@ type header struct {
 	flags       byte
 	id          uint64
 	timeout     uint32 // microseconds; in a response, the sender's admission.Backlog instead
-	ringVersion uint64 // the sender's ring version
+	ringVersion uint64 // the sender's ring version; in a response, its Clock.Report instead, or 0
 }
 
 // frame is one received message. The payload is part of the reader's buffer and valid until the

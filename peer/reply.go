@@ -96,7 +96,8 @@ func (c *serverConn) lockAndAppend(h header, flags byte, head, body []byte) bool
 	}
 
 	c.makeRoom(frameOverhead + len(head) + len(body))
-	c.out = beginFrame(c.out, header{op: h.op, flags: flagReply | flags, id: h.id, timeout: uint32(c.server.config.Backlog())})
+	config := &c.server.config
+	c.out = beginFrame(c.out, header{op: h.op, flags: flagReply | flags, id: h.id, timeout: uint32(config.Backlog()), ringVersion: config.Clock.Report()})
 	c.out = append(c.out, head...)
 	c.out = append(c.out, body...)
 	c.out = sealFrame(c.out, buffered)

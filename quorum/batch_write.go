@@ -247,6 +247,7 @@ func (c *Coordinator) planBatch(ctx context.Context, items []*Write, memory *bud
 	for _, read := range unresolved {
 		putSingly(awaitingRead[read].item)
 	}
+	c.config.Clocks.Await(ctx) // the reads may have shown that this node's time is behind
 	return plans
 }
 

@@ -21,6 +21,9 @@ type Clocks interface {
 
 	// Lag returns how far Now may be behind, which is 0 while the known clocks agree. It never blocks.
 	Lag() time.Duration
+
+	// Jumps counts how often Now has turned out to be behind, or Lag has grown. It never blocks.
+	Jumps() uint64
 }
 
 // exactClocks is the default of Config.Clocks.
@@ -30,10 +33,11 @@ func (exactClocks) Await(context.Context) bool { return true }
 func (exactClocks) Compare(context.Context)    {}
 func (exactClocks) IsCompared() bool           { return true }
 func (exactClocks) Lag() time.Duration         { return 0 }
+func (exactClocks) Jumps() uint64              { return 0 }
 
-// replicaClockTolerance is how far the time of a replica may differ without being a reason for doubt. It
+// ReplicaClockTolerance is how many nanoseconds the time of a replica may differ without raising doubt. It
 // is twice what package cluster/clock allows between a node and the majority.
-const replicaClockTolerance = uint64(4 * time.Second)
+const ReplicaClockTolerance = uint64(4 * time.Second)
 
 // doubt returns the times on which the clocks disagree, for a request that needs that many replicas. Only
 // a request that one replica may answer relies on one clock.
@@ -57,7 +61,7 @@ func (c *Coordinator) checkExpiry(ctx context.Context, result *ReadResult) *requ
 	// machine that has stopped all its clocks.
 	now := version.Nanos(c.config.Now())
 	byReplicas := version.Doubt{Earliest: now, Latest: result.latestTime}
-	isBehind := result.latestTime > now+replicaClockTolerance && byReplicas.Affects(result.Object)
+	isBehind := result.latestTime > now+ReplicaClockTolerance && byReplicas.Affects(result.Object)
 	doubt := c.doubt(result.Receipt.Required)
 	if doubt == version.Uncompared || isBehind && !doubt.Exists() {
 		c.config.Clocks.Compare(ctx)

@@ -124,6 +124,10 @@ func (w *write) readBase(ctx context.Context) (version.ReadBase, *request.Error)
 		return version.ReadBase{}, e
 	}
 
+	// The read may have shown that this node's time is behind.
+	w.c.config.Clocks.Await(ctx)
+	w.version.Doubt = w.c.doubt(w.target.need.Owners.Need)
+
 	options.R = w.target.majorityLevel(&w.options)
 	options.Sloppy = No
 	options.purpose = everyOwnerRead
@@ -167,7 +171,7 @@ func (w *write) readStrictBase(ctx context.Context, options ReadOptions) (versio
 		return version.ReadBase{}, e
 	}
 	// A replica that has just started reports its own clock, and two replicas have no majority.
-	if lower, upper := current.medianTimes(); upper > lower+replicaClockTolerance && !w.version.Value.Delete {
+	if lower, upper := current.medianTimes(); upper > lower+ReplicaClockTolerance && !w.version.Value.Delete {
 		if e := (version.Doubt{Earliest: lower, Latest: upper}).Check(current.Object); e != nil {
 			return version.ReadBase{}, e
 		}

@@ -76,6 +76,10 @@ type Clock struct {
 	reached time.Time     // a confirmed time that has passed, or zero; see setback.go
 	jumpAge time.Duration // how long reached has been catching up
 
+	// See pause.go.
+	seemsBehind      atomic.Bool
+	ignorePeersUntil atomic.Int64 // a duration since origin
+
 	firstConfirmed chan struct{} // closed by markConfirmed
 	markConfirmed  func()
 }
@@ -148,10 +152,10 @@ func (c *Clock) Earliest(ctx context.Context) (time.Time, error) {
 	return slices.MinFunc(bases, time.Time.Compare).Add(elapsed), nil
 }
 
-// Await compares the clocks if it has never done so, or if the wall clock has jumped since: the machine may
-// have been suspended, which stops the monotonic clock. It reports whether the comparison is current.
+// Await compares the clocks if it has never done so, or if the machine may have been suspended since: the
+// wall clock has jumped, or a peer has reported a later time. It reports whether the comparison is current.
 func (c *Clock) Await(ctx context.Context) bool {
-	if c.isCurrent() {
+	if c.isCurrent() && !c.seemsBehind.Load() {
 		return true
 	}
 	c.Compare(ctx)
@@ -196,7 +200,8 @@ func (c *Clock) Run(ctx context.Context) {
 func (c *Clock) needsComparison(ctx context.Context, turn int) bool {
 	s := c.state.Load()
 	own := c.readOwn()
-	if !s.confirmed || s.Status != (Status{}) || s.maxLag > 0 || own.offsetFrom(s.base).Abs() > time.Millisecond {
+	isInDoubt := !s.confirmed || s.Status != (Status{}) || s.maxLag > 0 || c.seemsBehind.Load()
+	if isInDoubt || own.offsetFrom(s.base).Abs() > time.Millisecond {
 		return true
 	}
 	peers := c.reachablePeers(c.cluster.Layout())
@@ -213,6 +218,7 @@ func (c *Clock) compare(ctx context.Context) {
 	if layout == nil {
 		return
 	}
+	seemedBehind := c.seemsBehind.Load()
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -239,7 +245,7 @@ func (c *Clock) compare(ctx context.Context) {
 	if _, found := votes.majority(); found || len(votes.peers) > 0 {
 		next.ownWall = votes.own.earliest
 	}
-	c.publish(next)
+	c.publishComparison(next, seemedBehind)
 }
 
 func (c *Clock) reachablePeers(layout *ring.Layout) (peers []ring.NodeID) {

@@ -20,6 +20,7 @@ type state struct {
 	maxLag    time.Duration // how far base may be behind, if it is unknown which clock is right
 	compared  bool          // base is confirmed, or takes at least two clocks into account
 	confirmed bool          // base comes from a majority
+	jumps     uint64        // see Clock.Jumps
 }
 
 // reading bounds what a clock would have shown at Clock.origin. That makes readings from different

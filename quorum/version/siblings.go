@@ -150,6 +150,29 @@ func (w *Write) ReplaceOlderVersions(object vclock.Object, timestampFloor uint64
 	return remaining, nil
 }
 
+// DependsOnClock reports whether the version that Apply has created needs Rewrite if Now was behind. A write in
+// a merge bucket never does, because it learns the time from its read.
+func (w *Write) DependsOnClock() bool {
+	return w.Type != request.Merging && !w.Value.RestoresIfMissing() && (w.ExpiryByTTL != 0 || w.mustBeLatest())
+}
+
+// mustBeLatest reports whether the write would be lost if it had an earlier timestamp than the previous one.
+func (w *Write) mustBeLatest() bool { return w.Type == request.LastWriteWins && w.IsBlind() }
+
+// Rewrite replaces the version that Apply has created by one with the current time, unless another write has
+// already replaced it.
+func (w *Write) Rewrite(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
+	isCurrent := slices.ContainsFunc(stored.Siblings, func(s vclock.Sibling) bool { return s.Dot == w.Created.Dot })
+	if !isCurrent && !w.mustBeLatest() && !stored.Empty() {
+		return stored, nil
+	}
+	if !w.IsBlind() {
+		w.Context = new(w.Created.Context)
+		w.EmptyContext = false
+	}
+	return w.applyToSiblings(stored, timestampFloor)
+}
+
 // MayLeaveOlderVersions reports whether the write must replace all earlier versions, but Apply
 // replaces only those in the coordinator's store. If a replica had others, the write needs a second
 // round with ReplaceOlderVersions. A restore of several siblings, and a write in a merge bucket,

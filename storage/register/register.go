@@ -202,6 +202,7 @@ func replayedResult(original *completedRequest, current vclock.Sibling) Result {
 	switch {
 	case current.Time == original.revision:
 		result.Version = withoutMetadata(current)
+		result.Expiry = current.Expiry // see Extend
 	case len(original.value) > 0:
 		result.Version = &vclock.Sibling{
 			Time:        original.revision,
@@ -250,6 +251,16 @@ func Repropose(object vclock.Object, ballot Ballot) (vclock.Object, error) {
 		return object, nil
 	}
 	return withVersion(object, ballot, object.Siblings[0])
+}
+
+// Extend returns a register, which must exist, with another expiry. The revision does not change.
+func Extend(object vclock.Object, ballot Ballot, expiry uint64) (vclock.Object, error) {
+	if object.IsLocked() {
+		return object, checkUnlocked(object)
+	}
+	version := object.Siblings[0]
+	version.Expiry = expiry
+	return withVersion(object, ballot, version)
 }
 
 // withVersion returns the register with version as its next version, and assigns the version's dot.
