@@ -432,8 +432,8 @@ func (s *watchStream) endLine() {
 }
 
 // unannouncedExpiry returns the earliest expiry in an object for which the watcher may get no
-// notification, in Unix nanoseconds, or 0 if there is none. Owners announce only the expiry of a key's
-// last value, and may have done so already if their clocks are ahead. The result may be in the past,
+// notification, in Unix nanoseconds, or 0 if there is none. Owners of protocol 12 announce only that of a key's
+// last value, and any may have done so already if their clocks are ahead. The result may be in the past,
 // because a value can expire after the read that returned it.
 func unannouncedExpiry(object vclock.Object, now time.Time) int64 {
 	var earliest int64
