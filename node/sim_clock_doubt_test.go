@@ -242,26 +242,24 @@ func TestWriteJustAfterAPauseOfBothClocksGetsItsWholeTTL(t *testing.T) {
 	withAPI(t, []string{"cluster 3", "wait 2s"}, func(t *testing.T, a *apiTest) {
 		for _, w := range writes {
 			a.createBucket(w.bucket, w.settings)
-			for _, node := range []string{"n1", "n2", "n3"} { // one of them is the leader
+			for i := range 6 { // each node is paused twice, and one of them is the leader
+				paused := a.s.hosts[i/2]
+				node := a.s.hosts[(i/2+i%2)%3].name
 				key := "kv/" + w.bucket + "/k"
 				a.ok(node, http.MethodPut, key, `{"v":1}`)
 				var header []string
 				if w.bucket == "context" {
 					header = []string{"Rondo-Context", a.ok(node, http.MethodPut, key, `{"v":1}`).Context}
 				}
-				a.pauseBothClocks(node)
+				a.pauseBothClocks(paused.name)
 				a.ok(node, w.method, w.path, w.body, header...)
 
 				// The machine's clock catches up.
 				a.do("wait 2s")
-				for _, h := range a.s.hosts {
-					if h.name == node {
-						h.clock.ahead.Add(int64(time.Hour))
-					}
-				}
+				paused.clock.ahead.Add(int64(time.Hour))
 				a.do("wait 2s")
 				got := a.call("n1", http.MethodGet, key, "")
-				assert.Equal(t, `{"v":2}`, got.Body, "%s through %s", w.bucket, node)
+				assert.Equal(t, `{"v":2}`, got.value(), "%s through %s after a pause of %s", w.bucket, node, paused.name)
 			}
 		}
 		a.do("wait 1m")

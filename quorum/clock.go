@@ -35,9 +35,9 @@ func (exactClocks) IsCompared() bool           { return true }
 func (exactClocks) Lag() time.Duration         { return 0 }
 func (exactClocks) Jumps() uint64              { return 0 }
 
-// ReplicaClockTolerance is how many nanoseconds the time of a replica may differ without raising doubt. It
+// replicaClockTolerance is how far the time of a replica may differ without being a reason for doubt. It
 // is twice what package cluster/clock allows between a node and the majority.
-const ReplicaClockTolerance = uint64(4 * time.Second)
+const replicaClockTolerance = uint64(4 * time.Second)
 
 // doubt returns the times on which the clocks disagree, for a request that needs that many replicas. Only
 // a request that one replica may answer relies on one clock.
@@ -61,7 +61,7 @@ func (c *Coordinator) checkExpiry(ctx context.Context, result *ReadResult) *requ
 	// machine that has stopped all its clocks.
 	now := version.Nanos(c.config.Now())
 	byReplicas := version.Doubt{Earliest: now, Latest: result.latestTime}
-	isBehind := result.latestTime > now+ReplicaClockTolerance && byReplicas.Affects(result.Object)
+	isBehind := result.latestTime > now+replicaClockTolerance && byReplicas.Affects(result.Object)
 	doubt := c.doubt(result.Receipt.Required)
 	if doubt == version.Uncompared || isBehind && !doubt.Exists() {
 		c.config.Clocks.Compare(ctx)

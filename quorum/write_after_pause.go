@@ -39,10 +39,15 @@ func (w *write) rewriteIfClockJumped(ctx context.Context, ack roundResult) (roun
 // extendIfClockJumped gives a register that the write has changed its whole TTL, and updates result. A leader
 // commits an expiry before it reveals it, so nobody has seen the value expire if this succeeds.
 func (p *proposer) extendIfClockJumped(ctx context.Context, result *WriteResult) *request.Error {
-	// A transaction relies on the comparison after its locks too.
-	if !p.hasClockJumped(ctx) || result.Expiry == 0 || result.Expiry != p.version.ExpiryByTTL {
+	isLock := p.version.Step != nil && !p.version.Step.Release
+	hasNewTTL := result.Expiry != 0 && result.Expiry == p.version.ExpiryByTTL
+	if !isLock && !hasNewTTL || !p.hasClockJumped(ctx) {
 		return nil
 	}
+	if isLock { // TTLs would count from the time in the lock, so its transaction must make another attempt
+		return &request.Error{Code: api.CodeContention, Outcome: api.Unknown, Detail: "the leader of a key has corrected its time while locking it"}
+	}
+
 	p.version.Extends = result.Context.Time
 	p.proposals.Sent = nil
 	p.options.StartBy = time.Time{}

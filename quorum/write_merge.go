@@ -171,7 +171,7 @@ func (w *write) readStrictBase(ctx context.Context, options ReadOptions) (versio
 		return version.ReadBase{}, e
 	}
 	// A replica that has just started reports its own clock, and two replicas have no majority.
-	if lower, upper := current.medianTimes(); upper > lower+ReplicaClockTolerance && !w.version.Value.Delete {
+	if lower, upper := current.medianTimes(); upper > lower+replicaClockTolerance && !w.version.Value.Delete {
 		if e := (version.Doubt{Earliest: lower, Latest: upper}).Check(current.Object); e != nil {
 			return version.ReadBase{}, e
 		}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/storage/register"
@@ -77,11 +76,7 @@ func (t *transaction) leaderTime(i int, locked vclock.Object) (uint64, *request.
 		e.Err = err
 		return 0, e
 	}
-	leaderNow := lock.WallClock + uint64(time.Since(t.lockedAt[i]))
-	if now := version.Nanos(t.m.config.Now()); now > leaderNow+quorum.ReplicaClockTolerance {
-		return now, nil // the leader had been paused, and has corrected its time since
-	}
-	return leaderNow, nil
+	return lock.WallClock + uint64(time.Since(t.lockedAt[i])), nil
 }
 
 // visibleRegister returns a register that has a version without its internal state.
