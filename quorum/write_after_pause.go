@@ -39,7 +39,7 @@ func (w *write) rewriteIfClockJumped(ctx context.Context, ack roundResult) (roun
 // extendIfClockJumped gives a register that the write has changed its whole TTL, and updates result. A leader
 // commits an expiry before it reveals it, so nobody has seen the value expire if this succeeds.
 func (p *proposer) extendIfClockJumped(ctx context.Context, result *WriteResult) *request.Error {
-	isLock := p.version.Step != nil && !p.version.Step.Release
+	isLock := p.options.register.locksKey()
 	hasNewTTL := result.Expiry != 0 && result.Expiry == p.version.ExpiryByTTL
 	if !isLock && !hasNewTTL || !p.hasClockJumped(ctx) {
 		return nil
