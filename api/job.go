@@ -129,7 +129,10 @@ type RestoreRequest struct {
 	Overwrite bool   `json:"overwrite,omitempty"` // also revert keys that have another value
 	// KeepSettings also restores into buckets whose immutable settings differ from the backup's.
 	KeepSettings bool `json:"keep_settings,omitempty"`
-	Users        bool `json:"users,omitempty"` // also create the users that the cluster lacks
+	// Users creates all users that the cluster lacks. Without it, only a whole restore into another cluster
+	// creates users, and none that were removed there. SkipUsers prevents that.
+	Users     bool `json:"users,omitempty"`
+	SkipUsers bool `json:"skip_users,omitempty"`
 	// AllowUnencrypted accepts an unencrypted backup although the nodes encrypt theirs. It applies only to jobs.
 	AllowUnencrypted bool `json:"allow_unencrypted,omitempty"`
 	DryRun           bool `json:"dry_run,omitempty"` // only count what would be restored

@@ -6,6 +6,16 @@ import "time"
 type Users struct {
 	ResponseMeta
 	Users []User `json:"users"` // by name
+	// Removed names the last 1,000 users that were removed. It comes only with the password hashes.
+	Removed []string `json:"removed,omitempty"`
+}
+
+// SealedUsers is the response to GET /v1/cluster/backup/users. It is empty if there are no users.
+type SealedUsers struct {
+	ResponseMeta
+	// Sealed is a JSON array of User with password hashes, encrypted with a key from the cluster secret.
+	Sealed      []byte `json:"sealed,omitempty"`
+	Fingerprint string `json:"fingerprint,omitempty"` // of that secret
 }
 
 // User is an account for the HTTP API.

@@ -17,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/peer/rpc"
 )
 
@@ -105,6 +106,8 @@ type Config struct {
 	// IsAdminPassword reports whether a password is that of the built-in user admin. nil disables
 	// that user.
 	IsAdminPassword func(password string) bool
+	// Secret seals the users for backups. It is nil if the cluster has none.
+	Secret *secret.Secret
 
 	// Audit selects the requests that get an audit record.
 	Audit AuditLevel

@@ -187,6 +187,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Ring:    config.Ring,
 		History: config.History,
 		Users:   s.userList,
+		Secret:  config.Secret,
 
 		MaxValue: config.MaxValue,
 	})

@@ -30,6 +30,7 @@ var shapes = []struct {
 	{api.Cluster{}, "Cluster"},
 	{api.LastBackup{}, "LastBackup"},
 	{api.BackupSecret{}, "BackupSecret"},
+	{api.SealedUsers{}, "SealedUsers"},
 	{api.Digests{}, "Digests"},
 	{api.Backups{}, "Backups"},
 	{api.Backup{}, "Backup"},

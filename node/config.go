@@ -89,7 +89,7 @@ type Config struct {
 	BackupConsistent   bool          // scheduled backups pause writes
 	BackupMaxPause     string        // limit of that pause, such as "2m"; "" = api.DefaultMaxPause
 	BackupKeep         []string      // retention rules; none = keep all backups
-	BackupUsers        bool          // backups include the users
+	BackupUsers        bool          // backups may store password hashes unsealed
 	BackupEncryptTo    []string      // age public keys
 	BackupIdentityFile string        // file with an age private key, for restores
 

@@ -214,7 +214,7 @@ func (c *Config) settings() []Setting {
 			Name:    "backup-users",
 			Group:   groupBackup,
 			Default: "false",
-			Help:    "include the users and their password hashes in backups",
+			Help:    "also store password hashes unsealed in encrypted backups, for clusters with another secret; without a secret, in all backups",
 			value:   boolValue(&c.BackupUsers),
 		},
 		{

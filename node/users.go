@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/node/provision"
@@ -24,6 +25,27 @@ func (a apiAgreement) ChangePart(ctx context.Context, number ring.Part, change f
 			return nil, err
 		}
 		return provision.UserParts(current, users)
+	})
+}
+
+// ChangeParts also records the users that a change removes, in the same agreement.
+func (a apiAgreement) ChangeParts(ctx context.Context, change func(*ring.Layout) (map[ring.Part][]byte, error)) error {
+	return a.Manager.ChangeParts(ctx, func(current *ring.Layout) (map[ring.Part][]byte, error) {
+		parts, err := change(current)
+		users, changesUsers := parts[ring.Users]
+		if err != nil || !changesUsers {
+			return parts, err
+		}
+		before, err := auth.Decode(current.Part(ring.Users))
+		if err != nil {
+			return nil, err
+		}
+		after, err := auth.Decode(users)
+		if err != nil {
+			return nil, err
+		}
+		parts[ring.RemovedUsers] = auth.RecordRemovals(current.Part(ring.RemovedUsers), before, after)
+		return parts, nil
 	})
 }
 

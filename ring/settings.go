@@ -33,6 +33,7 @@ const (
 	BackupSecret Part = 9  // random bytes that protect the metadata of encrypted backups
 	Lineage      Part = 10 // the marks that distinguish the cluster from its clones
 	FileEdits    Part = 11 // the versions of the provisioning files, and what their edits have changed
+	RemovedUsers Part = 12 // the names of removed users, which a restore must not bring back unasked
 )
 
 // ChangeLog describes the log of changed keys that each store keeps for a bucket with keep_changes.

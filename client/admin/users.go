@@ -27,6 +27,18 @@ func UsersWithHashes(ctx context.Context, c *client.Client) (*api.Users, error) 
 	return do[api.Users](ctx, c, client.Request{Path: usersPath, Query: url.Values{"hashes": {"true"}}}, nil)
 }
 
+const sealedUsersPath = "/v1/cluster/backup/users"
+
+// SealUsers returns the users for a backup, sealed with the cluster secret.
+func SealUsers(ctx context.Context, c *client.Client) (*api.SealedUsers, error) {
+	return get[api.SealedUsers](ctx, c, sealedUsersPath)
+}
+
+// UnsealUsers returns the users in a result of SealUsers, with their password hashes.
+func UnsealUsers(ctx context.Context, c *client.Client, sealed api.SealedUsers) (*api.Users, error) {
+	return do[api.Users](ctx, c, client.Request{Method: http.MethodPost, Path: sealedUsersPath}, sealed)
+}
+
 // User returns a user's grants and expiry time.
 func User(ctx context.Context, c *client.Client, name string) (*api.User, error) {
 	return get[api.User](ctx, c, usersPath+"/"+url.PathEscape(name))

@@ -57,7 +57,11 @@ type Backup struct {
 	Dropped []string `json:"dropped,omitempty"`
 
 	Encrypted bool  `json:"encrypted,omitempty"` // whether the data files are encrypted
-	Users     *File `json:"users,omitempty"`     // a JSON array of api.User; nil = not backed up
+	Users     *File `json:"users,omitempty"`     // a JSON array of api.User with unsealed hashes, or nil
+
+	SealedUsers  *File `json:"sealed_users,omitempty"`   // an api.SealedUsers, or nil
+	NoUsersExist bool  `json:"no_users_exist,omitempty"` // the cluster had none
+	UsersOmitted bool  `json:"users_omitted,omitempty"`  // it had some, but no secret to seal them
 
 	// Digests holds the encoded Digests. If it is nil, the next backup reads all keys.
 	Digests *Sidecar `json:"digests,omitempty"`
@@ -155,6 +159,16 @@ func (b *Backup) Warnings() (warnings []string) {
 	return warnings
 }
 
+// WarningsFor returns those of Warnings that concern one bucket, or all if bucket is empty.
+func (b *Backup) WarningsFor(bucket string) []string {
+	narrowed := *b
+	if bucket != "" {
+		narrowed.Dropped = nil
+		narrowed.MaySplitTransactions = b.MaySplitTransactions && b.Buckets[bucket].Consistency == api.Linearizable
+	}
+	return narrowed.Warnings()
+}
+
 // ExcludedBuckets returns the sorted names of the buckets of which the backup has only the settings.
 func (b *Backup) ExcludedBuckets() []string {
 	names := slices.Sorted(maps.Keys(b.Buckets))
@@ -173,7 +187,7 @@ func (b *Backup) summary() api.Backup {
 		Bytes:         b.Bytes,
 		Buckets:       slices.AppendSeq([]string{}, maps.Keys(b.Buckets)),
 		Encrypted:     b.Encrypted,
-		Users:         b.Users != nil,
+		Users:         len(b.userFiles()) > 0,
 		Consistent:    b.Consistent,
 		MayMissWrites: b.MayMissWrites,
 		Warnings:      b.Warnings(),
@@ -189,8 +203,8 @@ func (b *Backup) summary() api.Backup {
 // Files returns the set of data files that a backup needs. Other backups may share them.
 func (b *Backup) Files() map[File]bool {
 	all := map[File]bool{}
-	if b.Users != nil {
-		all[*b.Users] = true
+	for _, f := range b.userFiles() {
+		all[f] = true
 	}
 	for i := range b.Ranges {
 		r := &b.Ranges[i]
@@ -209,7 +223,7 @@ func (b *Backup) Files() map[File]bool {
 
 // hasUnencryptedData reports whether any keys or users are in an unencrypted file.
 func (b *Backup) hasUnencryptedData() bool {
-	if b.Users != nil && !b.Users.Encrypted {
+	if slices.ContainsFunc(b.userFiles(), func(f File) bool { return !f.Encrypted }) {
 		return true
 	}
 	return slices.ContainsFunc(b.Ranges, func(r Range) bool { return !r.File.Encrypted || r.Changes != nil })

@@ -45,23 +45,6 @@ func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error)
 	return &Reader{store: s, codec: codec, backup: b, memory: budget.NewPool("backup_memory", rangeMemory)}, nil
 }
 
-// Users returns the users in the backup, with their password hashes.
-func (r *Reader) Users(ctx context.Context) ([]api.User, error) {
-	f := r.backup.Users
-	if f == nil {
-		return nil, fmt.Errorf("the backup of %s was made without users", r.backup.Name())
-	}
-	text, err := r.codec.decodeFile(ctx, r.store, *f)
-	if err != nil {
-		return nil, err
-	}
-	var users []api.User
-	if err := json.Unmarshal(text, &users); err != nil {
-		return nil, &FileError{f.path(), err}
-	}
-	return users, nil
-}
-
 // RangesOfBucket returns the ranges that may contain keys of a bucket, or all ranges if bucket is
 // empty.
 func (r *Reader) RangesOfBucket(bucket string) []*Range {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -224,20 +223,6 @@ func (w *Writer) areYounger(files []File, limit time.Duration) bool {
 	return !slices.ContainsFunc(files, func(file File) bool {
 		return now.Sub(w.storedFiles[file.path()].Modified).Abs() >= limit
 	})
-}
-
-// AddUsers adds the users of the cluster. It may be called once, before Close.
-func (w *Writer) AddUsers(ctx context.Context, users []api.User) error {
-	text, err := json.Marshal(users)
-	if err != nil {
-		return fmt.Errorf("encode users: %w", err)
-	}
-	f, err := w.encryptAndPutFile(ctx, w.codec.EncodeAll(text, nil))
-	if err != nil {
-		return err
-	}
-	w.backup.Users = &f
-	return nil
 }
 
 // BeginBucket starts the next bucket. Backups share the most files if they add buckets in the same order.

@@ -30,7 +30,7 @@ var errRecreated = errors.New("it was dropped or created while its keys were bei
 type BackupOptions struct {
 	Keep       backup.Retention  // nil keeps all backups; must be nil if MayMissWrites
 	Recipients backup.Recipients // the zero value does not encrypt
-	Users      bool              // include the users
+	Users      bool              // allow unsealed password hashes; see writeUsers
 	Level      string            // consistency level of the reads; "" means CompleteLevel
 	Salvage    bool              // read linearizable buckets without a quorum
 
@@ -344,14 +344,8 @@ func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 	if err != nil {
 		return nil, b.errorWithAdvice(err)
 	}
-	if b.options.Users {
-		users, err := b.engine.readUsers(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if err := b.writer.AddUsers(ctx, users); err != nil {
-			return nil, b.errorWithAdvice(err)
-		}
+	if err := b.writeUsers(ctx); err != nil {
+		return nil, b.errorWithAdvice(err)
 	}
 
 	completed, err := b.writeKeysAndManifest(ctx, listing)
@@ -402,6 +396,8 @@ func (b *Backup) errorWithAdvice(err error) error {
 		next = terms.Repeat + " again when all nodes are up, or make an ordinary backup; older backups are intact"
 	case errors.Is(err, errPauseTooLong):
 		next = "allow a longer pause with " + terms.MaxPause + ", or make an ordinary backup, after which the next may have less to read; older backups are intact"
+	case errors.Is(err, errNeedsAdmin):
+		next = AdviceOf(err)
 	case errors.Is(err, errBucketsUnavailable):
 		next = b.options.quorumAdvice(terms) + "; or exclude each of those buckets from backups with " + terms.ExcludeBucket + "; older backups are intact"
 	case isQuorumLost(err):

@@ -17,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/internal/humanize"
+	"github.com/rondodb/rondo/internal/secret"
 )
 
 // RestoreConcurrency is how many ranges of a backup are restored at the same time.
@@ -26,7 +27,11 @@ const RestoreConcurrency = 4
 type RestoreOptions struct {
 	api.RestoreRequest
 	Identities backup.Identities // decrypt an encrypted backup
+	OldSecret  *secret.Secret    // unseals the users; if it is nil, a node does
 }
+
+// isWhole reports whether all keys of the backup are selected.
+func (o *RestoreOptions) isWhole() bool { return o.Bucket == "" }
 
 // Validate rejects invalid combinations of options.
 func (o *RestoreOptions) Validate(terms Terms) error {
@@ -35,6 +40,9 @@ func (o *RestoreOptions) Validate(terms Terms) error {
 	}
 	if o.Bucket == "" && o.NoExpiry {
 		return invalid(fmt.Errorf("%s needs %s, because it would also make locks and sessions permanent", terms.NoExpiry, terms.Bucket))
+	}
+	if o.SkipUsers && (o.Users || o.OldSecret != nil) {
+		return invalid(fmt.Errorf("%s excludes the options that restore users, such as %s", terms.SkipUsers, terms.Users))
 	}
 	return nil
 }
@@ -66,6 +74,7 @@ type Restore struct {
 	users          *UserCounts
 	createdUsers   []string
 	failedUsers    []error
+	usersErr       error   // why no user could be restored
 	skippedBuckets []error // why each of them was skipped
 
 	mu           sync.Mutex // guards damagedFiles while ranges are being restored
@@ -154,14 +163,11 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 	}
 	defer release()
 
-	for _, warning := range r.backup.Warnings() {
+	for _, warning := range r.backup.WarningsFor(r.options.Bucket) {
 		r.engine.warnf("%s", warning)
 	}
 	if excluded := r.backup.ExcludedBuckets(); len(excluded) > 0 && r.options.Bucket == "" {
 		r.engine.warnf("the backup has the settings, but no keys, of the excluded %s", describeBuckets(excluded))
-	}
-	if r.backup.Users != nil && !r.options.Users && r.options.Bucket == "" {
-		r.engine.warnf("the users in the backup are not restored: to create the missing ones, restore with %s", r.engine.Terms.Users)
 	}
 	err = r.restoreAll(ctx)
 	err = r.engine.finishWrites(ctx, "restore", &r.stats, err)
@@ -180,20 +186,23 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 	if err != nil {
 		return result, err
 	}
-	return result, r.worstFailure(ctx)
+	err = r.worstFailure(ctx)
+	if err != nil && r.usersErr != nil {
+		result.Failures = slices.Insert(result.Failures, 0, r.usersErr)
+	}
+	return result, cmp.Or(err, r.usersErr)
 }
 
 // restoreAll creates the users last. An application that keeps retrying gets in as soon as its user
 // exists. It would find keys missing, and its first write would fix a bucket's default settings.
 func (r *Restore) restoreAll(ctx context.Context) error {
-	if !r.options.Users {
-		return r.restoreBuckets(ctx)
-	}
-	users, err := r.readSavedUsers(ctx)
-	if err != nil {
+	users, err := r.selectUsers(ctx)
+	if errors.Is(err, errUsersMissing) {
+		r.usersErr = err
+	} else if err != nil {
 		return err
 	}
-	if err := r.restoreBuckets(ctx); err != nil {
+	if err := r.restoreBuckets(ctx); err != nil || users == nil {
 		return err
 	}
 	return r.restoreUsers(ctx, users)

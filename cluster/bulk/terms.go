@@ -26,7 +26,10 @@ type Terms struct {
 	EncryptTo    string
 	Identity     string
 	SelectBackup string // followed by the name of a backup, or by nothing
+	BackUpUsers  string
 	Users        string
+	SkipUsers    string
+	OldSecret    string // supplies the secret with which users were sealed
 	Bucket       string
 	As           string
 	Prefix       string
@@ -62,7 +65,10 @@ var APITerms = Terms{
 	EncryptTo:     "--backup-encrypt-to (RONDO_BACKUP_ENCRYPT_TO)",
 	Identity:      "the node's setting --backup-identity-file (RONDO_BACKUP_IDENTITY_FILE)",
 	SelectBackup:  "the ID",
-	Users:         `"users"`,
+	BackUpUsers:   "--backup-users (RONDO_BACKUP_USERS)",
+	Users:         `"users":true`,
+	SkipUsers:     `"skip_users":true`,
+	OldSecret:     `a further line in the nodes' --secret-file, or, if it has leaked, with "rondo restore --old-secret-file"`,
 	Bucket:        `"bucket"`,
 	As:            `"as"`,
 	Prefix:        `"prefix"`,

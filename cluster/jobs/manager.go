@@ -46,7 +46,7 @@ type Settings struct {
 	Consistent   bool             // whether scheduled backups pause writes
 	MaxPause     string           // for those, as in api.BackupRequest
 	Keep         backup.Retention // nil keeps all backups
-	Users        bool             // whether backups include the users
+	Users        bool             // see bulk.BackupOptions
 	Recipients   backup.Recipients
 	IdentityFile string // read by each restore of an encrypted backup; "" if there is none
 

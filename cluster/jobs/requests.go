@@ -109,7 +109,7 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 	job.RestoreRequest = options
 	job.RequestedID = id
 	job.Backup = chosen.Name()
-	job.Warnings = chosen.Warnings()
+	job.Warnings = chosen.WarningsFor(options.Bucket)
 	return m.start(ctx, job)
 }
 

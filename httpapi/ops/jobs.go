@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -111,6 +112,11 @@ func (s *Service) StartRestore(c *call.Call, query JobQuery) error {
 	}
 	if len(c.Body) == 0 && c.Request.Header.Get("Content-Type") != "" { // as from curl -d "$UNSET"
 		return problem.Invalid("the body is empty, perhaps because a variable is not set: to restore all buckets, send {}")
+	}
+	for name, value := range api.ObjectFields(c.Body) {
+		if name == "users" && string(bytes.TrimSpace(value)) == "false" { // unlike an omitted field
+			options.SkipUsers = true
+		}
 	}
 	if options.As != "" {
 		if err := call.CheckBucketName(options.As); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -106,12 +107,13 @@ type History interface {
 	RecordAction(at time.Time, user, action, target string)
 }
 
-// Config holds the dependencies of a Service. All fields are required.
+// Config holds the dependencies of a Service. All fields but Secret are required.
 type Config struct {
 	Node    Node
 	Ring    RingControl
 	History History
 	Now     func() time.Time // the cluster time
+	Secret  *secret.Secret   // nil if the cluster has none
 
 	MaxValue int64 // size limit of a value in bytes
 

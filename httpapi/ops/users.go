@@ -55,6 +55,14 @@ func (s *Service) ListUsers(c *call.Call, query ListUsersQuery) error {
 	if err := s.requireRing(); err != nil {
 		return err
 	}
+	response := api.Users{Users: s.formatUsers(query)}
+	if query.withHashes {
+		response.Removed = auth.RemovedNames(s.config.Node.Layout().Part(ring.RemovedUsers))
+	}
+	return c.Response.SendJSON(http.StatusOK, response)
+}
+
+func (s *Service) formatUsers(query ListUsersQuery) []api.User {
 	users := []api.User{}
 	for _, user := range s.config.Users(s.config.Node.Layout()).Users() {
 		formatted := formatUser(&user, s.config.Now())
@@ -63,7 +71,7 @@ func (s *Service) ListUsers(c *call.Call, query ListUsersQuery) error {
 		}
 		users = append(users, formatted)
 	}
-	return c.Response.SendJSON(http.StatusOK, api.Users{Users: users})
+	return users
 }
 
 // UserInput is the input of Service.GetUser and Service.RemoveUser.

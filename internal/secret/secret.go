@@ -1,6 +1,6 @@
 // Package secret loads the cluster secret, and derives from it everything that nodes need to
 // authenticate each other: a key for gossip packets, a certificate authority, the password of the
-// user admin, and a public fingerprint.
+// user admin, a key for the users in backups, and a public fingerprint.
 //
 // The file holds one to four secrets, one per line. The first is the primary secret, which the node
 // uses; all are accepted. An operator can therefore rotate the secret without a restart, in three
@@ -52,6 +52,7 @@ type derivedKeys struct {
 	fingerprint string
 	password    string            // of admin
 	packets     cipher.AEAD       // encrypts gossip packets
+	users       cipher.AEAD       // encrypts the users in backups
 	authority   *x509.Certificate // the CA certificate
 	key         *ecdsa.PrivateKey // the CA's private key
 }
@@ -147,14 +148,17 @@ func deriveKeys(raw []byte) (*derivedKeys, error) {
 		fingerprint: hex.EncodeToString(key("fingerprint")[:4]),
 		password:    "rondo_" + hex.EncodeToString(key("admin")),
 	}
-	block, err := aes.NewCipher(key("gossip"))
-	if err != nil {
-		return nil, fmt.Errorf("derive the key of gossip: %w", err)
+	for label, aead := range map[string]*cipher.AEAD{"gossip": &l.packets, "backup users": &l.users} {
+		block, err := aes.NewCipher(key(label))
+		if err != nil {
+			return nil, fmt.Errorf("derive the key of %s: %w", label, err)
+		}
+		*aead, err = cipher.NewGCMWithRandomNonce(block)
+		if err != nil {
+			return nil, fmt.Errorf("derive the key of %s: %w", label, err)
+		}
 	}
-	l.packets, err = cipher.NewGCMWithRandomNonce(block)
-	if err != nil {
-		return nil, fmt.Errorf("derive the key of gossip: %w", err)
-	}
+	var err error
 	label := "authority"
 	for l.key == nil { // about one in 2³² numbers is too large for a key
 		l.key, err = ecdsa.ParseRawPrivateKey(elliptic.P256(), key(label))

@@ -129,7 +129,7 @@ const carryNoValues = `
 	listBuckets getBucket putBucket patchBucket deleteBucket advice
 	caCertificate whoAmI getTicket listUsers getUser addUser setUser removeUser newPassword
 	cluster clusterHealth ring cancelChange limitRing readOnly setReadOnly clearReadOnly safeToStop history events
-	recordBackup backupSecret getLineage advanceLineage listBackups keepBackup deleteBackup
+	recordBackup backupSecret sealUsers unsealUsers getLineage advanceLineage listBackups keepBackup deleteBackup
 	listJobs getJob cancelJob pauseWrites renewWritePause endWritePause
 	hints pauseHints tombstones node acceptLoss
 	home console livez readyz metrics reference openapi problem profile

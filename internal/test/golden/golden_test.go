@@ -70,7 +70,7 @@ var previewItem = regexp.MustCompile(strings.Join([]string{
 	`keep[_-]changes|KeepChanges|rondo_change_log_|/v1/watch/.*\.(reason|more)\b|watch --since`,
 	`^go (api\.(Reset\w+|WatchEvent\.(Reason|More))|client\.(Client\.Changes|Change\w*))\b`,
 	`/v1/digests/|[Ss]ector|^go api\.(Digests|UnknownDigest)\b`,
-	`/v1/cluster/(write-pauses|lineage|backup)\b|^go api\.(WritePause|Lineage|BackupSecret|LastBackup)`,
+	`/v1/cluster/(write-pauses|lineage|backup)\b|^go api\.(WritePause|Lineage|BackupSecret|SealedUsers|LastBackup)`,
 	`POST /v1/kv/\{bucket\} (query large|request \S+ \[\]\.(restore|values|if_missing|saved_at))\b|ignore_read_only`,
 	`^go api\.(Operation\.(Restore|IfMissing|SavedAt|IgnoreReadOnly)|Versions|MaxRestoreBytes)\b`,
 }, "|"))

@@ -36,8 +36,9 @@ func (o *backupOptions) validate() error {
 	return nil
 }
 
-const backupHelp = `Back up all buckets and their settings to a directory or to S3 while the cluster
-is running. The backup can be restored to any cluster.
+const backupHelp = `Back up all buckets, their settings and the users to a directory or to S3 while
+the cluster is running. The keys can be restored to any cluster. The users are
+sealed with the cluster secret.
 
 A backup is not a point-in-time snapshot: it contains each key as it was at some
 time while the backup ran, and "rondo backup list" shows that interval.
@@ -99,7 +100,7 @@ func NewBackupCommand(s *shell.Session) *cobra.Command {
 	flags.Var(&options.keepUntil, "keep-until", keepUntilUsage)
 	flags.BoolVar(&options.Force, "force", false, "take the location over from another cluster, whose backups there then fail, and give up the backups that it has lost")
 	flags.StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; can be repeated")
-	flags.BoolVar(&options.Users, "users", false, "include the users and their password hashes; requires admin access")
+	flags.BoolVar(&options.Users, "users", false, "with --encrypt-to, or without a cluster secret: also store password hashes unsealed, so that any cluster can restore them; requires admin access")
 	flags.StringVar(&options.Level, "consistency", bulk.CompleteLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
 	flags.BoolVar(&options.Consistent, "consistent", false, consistentUsage)
 	flags.StringVar(&options.maxPause, "max-pause", "", maxPauseUsage)

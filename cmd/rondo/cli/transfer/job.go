@@ -88,7 +88,7 @@ func newJobRestoreCommand(s *shell.Session) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 	var options api.RestoreRequest
-	addRestoreFlags(cmd.Flags(), &options)
+	addRestoreFlags(cmd, &options)
 	cmd.Flags().BoolVar(&options.AllowUnencrypted, "allow-unencrypted", false, "accept an unencrypted backup although the nodes encrypt theirs")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {

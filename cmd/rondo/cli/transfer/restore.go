@@ -8,19 +8,20 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/secret"
 )
 
 // restorer holds the flags of "rondo restore".
 type restorer struct {
-	options      bulk.RestoreOptions
-	at           string // selects the backup; "" = the newest
-	identityPath string
+	options       bulk.RestoreOptions
+	at            string // selects the backup; "" = the newest
+	identityPath  string
+	oldSecretPath string
 }
 
 const restoreHelp = `Restore the keys of a backup that are missing from the cluster. The target can
@@ -63,8 +64,10 @@ clock.
 With several regions, the command reads and writes at the level each, so all
 primary regions must be available.
 
-With --users, an admin also restores missing users and their passwords,
-including users that were removed on purpose.
+A whole restore into another cluster also creates the missing users with their
+passwords, but none that were removed there. That needs an admin, and the secret
+of the cluster that made the backup. Without them, all keys are restored, and
+the exit code is 1.
 
 See docs/operations/backup.md.`
 
@@ -85,8 +88,9 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&r.at, "at", "", "use the newest backup that was complete at this `TIME`, such as 2026-12-24T14:00:00Z, or 2026-12-24 for the end of that day in UTC (default: the newest)")
-	addRestoreFlags(flags, &r.options.RestoreRequest)
+	addRestoreFlags(cmd, &r.options.RestoreRequest)
 	flags.StringVar(&r.identityPath, "identity", "", "decrypt the backup with the age private key in `FILE`")
+	flags.StringVar(&r.oldSecretPath, "old-secret-file", "", "unseal the users with the cluster secret in `FILE`, if the nodes no longer have it")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := r.options.Validate(commandTerms); err != nil {
@@ -104,7 +108,13 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 }
 
 // addRestoreFlags adds the flags that "rondo restore" and "rondo job restore" share.
-func addRestoreFlags(flags *pflag.FlagSet, options *api.RestoreRequest) {
+func addRestoreFlags(cmd *cobra.Command, options *api.RestoreRequest) {
+	flags := cmd.Flags()
+	cmd.PreRun = func(*cobra.Command, []string) {
+		if flags.Changed("users") && !options.Users {
+			options.SkipUsers = true
+		}
+	}
 	flags.StringVar(&options.Bucket, "bucket", "", "restore only this `BUCKET` (default: all)")
 	flags.StringVar(&options.As, "as", "", "with --bucket: restore into the bucket `NEW` instead")
 	flags.StringVar(&options.Prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
@@ -112,7 +122,8 @@ func addRestoreFlags(flags *pflag.FlagSet, options *api.RestoreRequest) {
 	flags.BoolVar(&options.NoExpiry, "no-expiry", false, "with --bucket: restore expired values too; no restored value will ever expire")
 	flags.BoolVar(&options.KeepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "report what would be restored, without writing anything")
-	flags.BoolVar(&options.Users, "users", false, "also create the users in the backup that the cluster does not have; requires admin access")
+	flags.BoolVar(&options.Users, "users", false, "create all users of the backup that the cluster lacks, even removed ones; requires admin access")
+	flags.BoolVar(&options.SkipUsers, "skip-users", false, "create no users")
 }
 
 // run selects the backup at url, and restores its users and keys.
@@ -139,6 +150,10 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	if err != nil {
 		return err
 	}
+	r.options.OldSecret, err = readOldSecret(r.oldSecretPath)
+	if err != nil {
+		return fmt.Errorf("--old-secret-file: %w", err)
+	}
 	job, err := engine.NewRestore(location, chosen, r.options)
 	if err != nil {
 		return err
@@ -154,6 +169,18 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	printErr := s.PrintText(r.summary(result, chosen, time.Since(began)))
 	printOmissions(s, result.Keys, result.Failures)
 	return cmp.Or(err, printErr)
+}
+
+// readOldSecret returns nil for the path "". Unlike secret.Open, it never creates the file.
+func readOldSecret(path string) (*secret.Secret, error) {
+	if path == "" {
+		return nil, nil
+	}
+	text, err := secret.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return secret.New(text)
 }
 
 // summary describes the parts of a restore that have run to their end.
