@@ -127,7 +127,12 @@ type RestoreRequest struct {
 	As        string `json:"as,omitempty"`        // with Bucket: the bucket to restore into
 	Prefix    string `json:"prefix,omitempty"`    // with Bucket: only keys that start with it
 	Overwrite bool   `json:"overwrite,omitempty"` // also revert keys that have another value
-	// KeepSettings also restores into buckets whose immutable settings differ from the backup's.
+	Keys []Key `json:"keys,omitzero"` // with Bucket: only these keys
+	// ChangedSince and ChangedUntil select only the keys whose last write or delete was between them. Each is a
+	// time in the format of RFC 3339, a day in UTC, or a duration before now, such as "10m".
+	ChangedSince string `json:"changed_since,omitempty"`
+	ChangedUntil string `json:"changed_until,omitempty"`
+	// KeepSettings leaves the settings of existing buckets as they are, and restores into them anyway.
 	KeepSettings bool `json:"keep_settings,omitempty"`
 	// Users creates all users that the cluster lacks. Without it, only a whole restore into another cluster
 	// creates users, and none that were removed there. SkipUsers prevents that.
@@ -135,9 +140,16 @@ type RestoreRequest struct {
 	SkipUsers bool `json:"skip_users,omitempty"`
 	// AllowUnencrypted accepts an unencrypted backup although the nodes encrypt theirs. It applies only to jobs.
 	AllowUnencrypted bool `json:"allow_unencrypted,omitempty"`
-	DryRun           bool `json:"dry_run,omitempty"` // only count what would be restored
+	DryRun           bool `json:"dry_run,omitempty"` // only report what would be restored
 	// NoExpiry, with Bucket, restores the values without their expiry times, including those that have expired.
 	NoExpiry bool `json:"no_expiry,omitempty"`
+}
+
+// IsNarrow reports whether the request selects keys by their names, or by the times of their changes.
+//
+// It is internal to Rondo, and may change in any release.
+func (r RestoreRequest) IsNarrow() bool {
+	return r.Keys != nil || r.ChangedSince != "" || r.ChangedUntil != ""
 }
 
 // JobKind says what a job does.
@@ -197,6 +209,8 @@ type Job struct {
 	Failures []string `json:"failures,omitempty"`
 	// CreatedUsers names the users that a restore has created, or would in a dry run. Only admins see it.
 	CreatedUsers []string `json:"created_users,omitempty"`
+	// WouldRestore names the first keys that a dry run would write, as BUCKET/KEY. Only admins see it.
+	WouldRestore []string `json:"would_restore,omitempty"`
 }
 
 // JobProgress counts the work of a job's current attempt.
@@ -218,6 +232,7 @@ type JobProgress struct {
 	Restored  int64 `json:"restored,omitempty"`  // keys written
 	Skipped   int64 `json:"skipped,omitempty"`   // keys that keep another value; see Overwrite
 	Unchanged int64 `json:"unchanged,omitempty"` // keys that already had the backup's value
+	Spared    int64 `json:"spared,omitempty"` // keys that are not known to have changed at the selected times
 	Expired   int64 `json:"expired,omitempty"`   // keys whose saved values have expired; see NoExpiry
 	Failed    int64 `json:"failed,omitempty"`    // keys that could not be written
 }

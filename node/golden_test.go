@@ -436,7 +436,13 @@ func readManifest(t *testing.T, location string, position int) string {
 // first. source is the location and its flags.
 func (a *apiTest) wantGoldenRestore(facts *goldenFacts, source ...string) {
 	a.rondo(shell.ExitOK, "no damage found", append([]string{"backup", "verify"}, source...)...)
-	a.rondo(shell.ExitOK, "restored 1 user", append([]string{"restore", "--users"}, source...)...)
+	restore := []string{"restore", "--users"}
+	if facts.Secret != "" { // since format 4, it seals the users
+		secretFile := filepath.Join(a.t.TempDir(), "secret")
+		require.NoError(a.t, os.WriteFile(secretFile, []byte(facts.Secret), 0o600))
+		restore = append(restore, "--old-secret-file", secretFile)
+	}
+	a.rondo(shell.ExitOK, "restored 1 user", append(restore, source...)...)
 	a.do("wait 2s") // for the indexes
 	a.wantGoldenContents("n1")
 	a.wantGoldenUser(facts.Password)

@@ -52,6 +52,9 @@ type Backup struct {
 	Buckets map[string]api.Bucket `json:"buckets"` // settings, by name
 	Ranges  []Range               `json:"ranges"`
 
+	// Generations is as in api.Buckets. It is nil before format 4.
+	Generations map[string]uint64 `json:"generations,omitzero"`
+
 	// Dropped names the buckets that were dropped before all their keys were read. Ranges may hold and
 	// count some of those keys, which readers skip.
 	Dropped []string `json:"dropped,omitempty"`

@@ -259,3 +259,10 @@ func (c Catalog) PreferOwn(lineage *api.Lineage, at time.Time) Catalog {
 	}
 	return own
 }
+
+// BestToRevert returns the backup that can revert the most changes since a time: the newest before it, or else the
+// oldest. Like PreferOwn, it prefers those of the cluster with a lineage. The catalog must not be empty.
+func (c Catalog) BestToRevert(lineage *api.Lineage, since time.Time) CatalogEntry {
+	own := c.PreferOwn(lineage, time.Time{})
+	return own[max(0, len(own.Until(since))-1)]
+}

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -223,6 +224,12 @@ func (w *Writer) areYounger(files []File, limit time.Duration) bool {
 	return !slices.ContainsFunc(files, func(file File) bool {
 		return now.Sub(w.storedFiles[file.path()].Modified).Abs() >= limit
 	})
+}
+
+// SetGenerations records the generations of the buckets; see api.Buckets.
+func (w *Writer) SetGenerations(generations map[string]uint64) {
+	w.backup.Generations = map[string]uint64{}
+	maps.Copy(w.backup.Generations, generations)
 }
 
 // BeginBucket starts the next bucket. Backups share the most files if they add buckets in the same order.

@@ -344,6 +344,7 @@ func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 	if err != nil {
 		return nil, b.errorWithAdvice(err)
 	}
+	b.writer.SetGenerations(listing.Generations)
 	if err := b.writeUsers(ctx); err != nil {
 		return nil, b.errorWithAdvice(err)
 	}

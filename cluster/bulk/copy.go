@@ -3,6 +3,8 @@ package bulk
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
@@ -14,6 +16,7 @@ type CopyOptions struct {
 	Target    string
 	Prefix    string
 	Overwrite bool // replace keys that have different values in Target
+	KeepSettings bool // leave the settings of a Target that exists as they are
 }
 
 // CopyResult describes what a copy has done, even if it has failed.
@@ -54,16 +57,9 @@ func (c *Copy) copyKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	targetSettings, exists := existing.All()[c.options.Target]
-	if !exists {
-		wanted, err := settingsForCopy(source.Bucket)
-		if err != nil {
-			return err
-		}
-		targetSettings, err = e.initBucketSettings(ctx, admin.SetBucket, c.options.Target, wanted, c.options.Source)
-		if err != nil {
-			return err
-		}
+	targetSettings, err := c.prepareTarget(ctx, existing, source.Bucket)
+	if err != nil {
+		return err
 	}
 	if err := e.reportTableTTL(c.options.Target, source.Bucket, targetSettings); err != nil {
 		return err
@@ -76,4 +72,28 @@ func (c *Copy) copyKeys(ctx context.Context) error {
 	return e.forEachPage(ctx, retries, c.options.Source, query, func(page *api.Page[api.Object]) error {
 		return writer.writeMissing(ctx, page.Keys)
 	})
+}
+
+// prepareTarget gives the target the settings of the source that it lacks, and returns the effective ones.
+func (c *Copy) prepareTarget(ctx context.Context, existing *api.Buckets, source api.Bucket) (api.Bucket, error) {
+	e := c.engine
+	target := c.options.Target
+	wanted, err := settingsForCopy(source)
+	if err != nil {
+		return api.Bucket{}, err
+	}
+	current, exists := existing.All()[target]
+	if !exists {
+		return e.initBucketSettings(ctx, admin.SetBucket, target, wanted, c.options.Source)
+	}
+	if !c.options.KeepSettings {
+		current, err = e.adoptSettings(ctx, existing, adoption{bucket: target, source: wanted, origin: c.options.Source, set: admin.SetBucket})
+	}
+	if errors.Is(err, errLacksSettings) {
+		err = withAdvice(fmt.Errorf("nothing was copied to %s: %w", target, err), "give it those settings, or accept the current ones with "+e.Terms.KeepSettings)
+	}
+	if differences, _ := describeSettingsDiff(current, wanted); err == nil && differences != "" {
+		e.notef("bucket %s keeps its settings: it has %s", target, differences)
+	}
+	return current, err
 }

@@ -38,6 +38,9 @@ type keyWriter struct {
 	ignoreReadOnly bool // write in read-only mode too
 	noExpiry       bool // write all versions, without their expiry times
 
+	changed Interval // unless it is zero, only keys whose last change is in it are written
+	onDryRun func(name string) // see RestoreOptions.OnDryRun; may be nil
+
 	sawExpired atomic.Bool // whether a key was left out because it has expired
 }
 
@@ -127,12 +130,15 @@ func (w *keyWriter) syncPendingKeys(ctx context.Context, pending pendingKeys) er
 	largestReplaced := 1 // bytes
 	var temporaryErr error
 	for current, err := range w.reader.getAll(ctx, w.client, w.bucket, keys) {
+		var write *api.Operation
+		if err == nil {
+			write, err = w.planWrite(ctx, pending, current)
+		}
 		switch {
+		case write != nil:
+			writes = append(writes, *write)
+			largestReplaced = max(largestReplaced, dataSize(current.Values))
 		case err == nil:
-			if write, needed := w.planWrite(pending, current); needed {
-				writes = append(writes, write)
-				largestReplaced = max(largestReplaced, dataSize(current.Values))
-			}
 		case client.IsTemporary(err):
 			temporaryErr = err
 		case isKeyError(err):
@@ -157,16 +163,27 @@ func (w *keyWriter) syncPendingKeys(ctx context.Context, pending pendingKeys) er
 
 // planWrite returns the write that a key needs, given its current state in the bucket. If it needs
 // none, planWrite counts the key and removes it from pending.
-func (w *keyWriter) planWrite(pending pendingKeys, current *api.Object) (write api.Operation, needed bool) {
+func (w *keyWriter) planWrite(ctx context.Context, pending pendingKeys, current *api.Object) (*api.Operation, error) {
 	wanted := pending[current.Key]
 	keepsSiblings := w.settings.Resolve == api.DefaultBucket.Resolve && w.settings.Consistency != api.Linearizable
 	upToDate := sameVersions(wanted.versions, current.Values, w.settings, w.now())
+	isSpared := false
+	if !upToDate {
+		var err error
+		isSpared, err = w.isSpared(ctx, current)
+		if err != nil {
+			return nil, err
+		}
+	}
 	switch {
 	case upToDate && wanted.maybeWritten: // the write with the unknown outcome was applied
 		w.markWritten(pending, current.Key)
 	case upToDate:
 		delete(pending, current.Key)
 		w.stats.unchanged.Add(1)
+	case isSpared:
+		delete(pending, current.Key)
+		w.stats.spared.Add(1)
 	case !w.overwrite && (len(current.Values) > 0 || wanted.rejected):
 		delete(pending, current.Key)
 		w.stats.skipped.Add(1)
@@ -174,10 +191,13 @@ func (w *keyWriter) planWrite(pending pendingKeys, current *api.Object) (write a
 		w.markFailed(pending, current.Key, fmt.Errorf("it has %d versions, and this bucket stores only one per key: use a bucket with resolve=siblings; from there, an export with %s and an import bring one version here", len(wanted.versions), w.terms.NewestSibling))
 	case w.dryRun:
 		w.markWritten(pending, current.Key)
+		if w.onDryRun != nil { // the shared reader lets only one writer get here at a time
+			w.onDryRun(w.keyName(current.Key))
+		}
 	default:
-		return w.newWrite(wanted, current), true
+		return new(w.newWrite(wanted, current)), nil
 	}
-	return api.Operation{}, false
+	return nil, nil
 }
 
 // newWrite returns the operation that gives a key the wanted versions.

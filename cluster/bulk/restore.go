@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -28,10 +27,14 @@ type RestoreOptions struct {
 	api.RestoreRequest
 	Identities backup.Identities // decrypt an encrypted backup
 	OldSecret  *secret.Secret    // unseals the users; if it is nil, a node does
+	Requested  time.Time // what durations such as 10m count back from; zero means now
+
+	// OnDryRun, unless nil, gets each key that a dry run would write, as BUCKET/KEY. Calls do not overlap.
+	OnDryRun func(name string)
 }
 
 // isWhole reports whether all keys of the backup are selected.
-func (o *RestoreOptions) isWhole() bool { return o.Bucket == "" }
+func (o *RestoreOptions) isWhole() bool { return o.Bucket == "" && !o.IsNarrow() }
 
 // Validate rejects invalid combinations of options.
 func (o *RestoreOptions) Validate(terms Terms) error {
@@ -44,7 +47,14 @@ func (o *RestoreOptions) Validate(terms Terms) error {
 	if o.SkipUsers && (o.Users || o.OldSecret != nil) {
 		return invalid(fmt.Errorf("%s excludes the options that restore users, such as %s", terms.SkipUsers, terms.Users))
 	}
-	return nil
+	if o.Keys != nil && (o.Bucket == "" || o.Prefix != "") {
+		return invalid(fmt.Errorf("%s needs %s, and excludes %s", terms.Key, terms.Bucket, terms.Prefix))
+	}
+	if o.Keys != nil && (len(o.Keys) == 0 || slices.Contains(o.Keys, "")) {
+		return invalid(fmt.Errorf("%s is empty, or has an empty key: perhaps a variable is not set", terms.Key))
+	}
+	_, err := o.Changed(terms)
+	return err
 }
 
 // RestoreResult describes what a restore has done, even if it has failed.
@@ -69,6 +79,8 @@ type Restore struct {
 	location store.Store
 	backup   *backup.Backup
 	reader   *backup.Reader
+	keys *keySelection
+	changed Interval
 
 	stats          writeStats
 	users          *UserCounts
@@ -148,7 +160,12 @@ func (e Engine) NewRestore(location store.Store, b *backup.Backup, options Resto
 	case err != nil:
 		return nil, err
 	}
-	return &Restore{engine: e, options: options, location: location, backup: b, reader: reader}, nil
+	changed, err := options.Changed(e.Terms)
+	if err != nil {
+		return nil, err
+	}
+	keys := newKeySelection(options.RestoreRequest)
+	return &Restore{engine: e, options: options, location: location, backup: b, reader: reader, keys: keys, changed: changed}, nil
 }
 
 // Progress counts the keys so far.
@@ -169,6 +186,9 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 	if excluded := r.backup.ExcludedBuckets(); len(excluded) > 0 && r.options.Bucket == "" {
 		r.engine.warnf("the backup has the settings, but no keys, of the excluded %s", describeBuckets(excluded))
 	}
+	if since := r.changed.Since; !since.IsZero() && r.backup.Ended.After(since) {
+		r.engine.warnf("the backup of %s ended after %s, and cannot revert the changes that it already contains", r.backup.Name(), since.UTC().Format(time.RFC3339))
+	}
 	err = r.restoreAll(ctx)
 	err = r.engine.finishWrites(ctx, "restore", &r.stats, err)
 
@@ -186,6 +206,7 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 	if err != nil {
 		return result, err
 	}
+	result.Failures = append(result.Failures, r.unselectedKeys()...)
 	err = r.worstFailure(ctx)
 	if err != nil && r.usersErr != nil {
 		result.Failures = slices.Insert(result.Failures, 0, r.usersErr)
@@ -215,6 +236,7 @@ func (r *Restore) restoreBuckets(ctx context.Context) error {
 		return err
 	}
 	defer r.warnOfExpiredKeys(writers)
+	defer r.warnOfUndatedKeys()
 	return backup.ForEachParallel(ctx, RestoreConcurrency, r.reader.RangesOfBucket(r.options.Bucket), func(keyRange *backup.Range) error {
 		return r.restoreRange(ctx, keyRange, writers)
 	})
@@ -250,7 +272,7 @@ func (r *Restore) restoreRange(ctx context.Context, keyRange *backup.Range, writ
 // restoreObjects writes those of the objects that are selected.
 func (r *Restore) restoreObjects(ctx context.Context, objects []api.Object, writers map[string]*keyWriter) error {
 	objects = slices.DeleteFunc(objects, func(object api.Object) bool {
-		return writers[object.Bucket] == nil || !strings.HasPrefix(string(object.Key), r.options.Prefix)
+		return writers[object.Bucket] == nil || !r.keys.includes(object)
 	})
 
 	// The objects are sorted by bucket, and a batch must not span two buckets.
@@ -279,11 +301,17 @@ func (r *Restore) worstFailure(ctx context.Context) error {
 	switch {
 	case len(r.damagedFiles) > 0:
 		return r.damagedFilesError(ctx)
+	case slices.ContainsFunc(r.skippedBuckets, func(err error) bool { return errors.Is(err, errLacksSettings) }):
+		err := fmt.Errorf("%s could not be restored", humanize.Plural(len(r.skippedBuckets), "bucket"))
+		return withAdvice(err, "give them the settings of the backup, or accept the current ones with "+terms.KeepSettings)
 	case len(r.skippedBuckets) > 0:
 		err := fmt.Errorf("%s could not be restored", humanize.Plural(len(r.skippedBuckets), "bucket"))
 		return withAdvice(err, fmt.Sprintf("if a client's write has recreated a dropped bucket, stop its clients, export the keys that you need, drop it, and restore again; otherwise restore under a new name with %s and %s, or accept the current settings with %s", terms.Bucket, terms.As, terms.KeepSettings))
 	case keysErr != nil:
 		return keysErr
+	case len(r.keys.missing()) > 0:
+		err := fmt.Errorf("the backup of %s lacks %s", r.backup.Name(), humanize.Plural(len(r.keys.missing()), "requested key"))
+		return notFound(err, "check the spelling, or choose another backup with "+terms.SelectBackup)
 	case len(r.failedUsers) > 0:
 		err := fmt.Errorf("%s could not be restored", humanize.Plural(len(r.failedUsers), "user"))
 		return withAdvice(err, "create them with "+terms.AddUser)
@@ -310,7 +338,7 @@ func (r *Restore) prepareBuckets(ctx context.Context) (map[string]*keyWriter, er
 		}
 		target := cmp.Or(r.options.As, name)
 		settings, err := r.prepareBucket(ctx, existing, target, r.backup.Buckets[name])
-		if errors.Is(err, errSettingsMismatch) || errors.Is(err, errInvalidTableName) {
+		if errors.Is(err, errSettingsMismatch) || errors.Is(err, errLacksSettings) || errors.Is(err, errInvalidTableName) {
 			r.skippedBuckets = append(r.skippedBuckets, err)
 			continue
 		}
@@ -326,6 +354,8 @@ func (r *Restore) prepareBuckets(ctx context.Context) (map[string]*keyWriter, er
 		writer.savedAt = r.backup.Began
 		writer.overwrite = r.options.Overwrite
 		writer.dryRun = r.options.DryRun
+		writer.onDryRun = r.options.OnDryRun
+		writer.changed = r.changed
 		writer.noExpiry = r.options.NoExpiry
 		writer.ignoreReadOnly = true
 		writers[name] = writer
@@ -339,7 +369,7 @@ var (
 	errInvalidTableName = errors.New("its name is not valid for a DynamoDB table")
 )
 
-// prepareBucket gives an unused bucket its saved settings, and returns the effective settings. It
+// prepareBucket gives a bucket the saved settings that it lacks, and returns the effective settings. It
 // fails with errSettingsMismatch if the restored keys would permanently behave differently than
 // before.
 func (r *Restore) prepareBucket(ctx context.Context, existing *api.Buckets, bucket string, saved api.Bucket) (api.Bucket, error) {
@@ -369,8 +399,47 @@ func (r *Restore) prepareBucket(ctx context.Context, existing *api.Buckets, buck
 	if immutable && !r.options.KeepSettings {
 		return current, fmt.Errorf("bucket %s is skipped: %w: it has %s", bucket, errSettingsMismatch, differences)
 	}
+	if differences != "" && exists && !r.options.KeepSettings {
+		var err error
+		current, err = r.adoptSavedSettings(ctx, existing, bucket, saved)
+		if err != nil {
+			return current, fmt.Errorf("bucket %s is skipped: %w", bucket, err)
+		}
+		differences, _ = describeSettingsDiff(current, saved)
+	}
 	if differences != "" {
 		r.engine.notef("bucket %s keeps its settings: it has %s", bucket, differences)
 	}
 	return current, nil
+}
+
+// adoptSavedSettings gives a bucket that exists the saved settings that it lacks, unless it is the very bucket
+// that was backed up: then someone has changed them since, perhaps because a TTL was deleting keys.
+func (r *Restore) adoptSavedSettings(ctx context.Context, existing *api.Buckets, bucket string, saved api.Bucket) (api.Bucket, error) {
+	lineage, err := r.engine.Lineage(ctx)
+	if err != nil {
+		return api.Bucket{}, err
+	}
+	current := existing.All()[bucket]
+	_, isConfigured := existing.Buckets[bucket]
+	hasSameName := r.options.As == "" || r.options.As == r.options.Bucket
+	isInPlace := hasSameName && r.backup.BelongsTo(lineage)
+	wasDropped := existing.Generations[bucket] != r.backup.Generations[bucket]
+	if r.backup.Generations == nil {
+		wasDropped = !isConfigured
+	}
+	if isInPlace && !wasDropped {
+		return current, nil
+	}
+	if r.options.NoExpiry {
+		saved.TTL = current.TTL
+	}
+	return r.engine.adoptSettings(ctx, existing, adoption{
+		bucket:         bucket,
+		source:         saved,
+		origin:         "the backup",
+		set:            admin.RestoreBucketSettings,
+		replacesSource: isInPlace || hasSameName && !isConfigured,
+		dryRun:         r.options.DryRun,
+	})
 }

@@ -58,11 +58,15 @@ func (r *Restore) selectUsers(ctx context.Context) ([]api.User, error) {
 		return nil, nil
 	}
 	lineage, err := e.Lineage(ctx)
-	if err != nil || r.backup.BelongsTo(lineage) { // a cluster lacks only those of its users that it has removed
+	if err != nil {
 		return nil, err
 	}
 
 	switch {
+	case r.backup.BelongsTo(lineage): // it lacks only those of its users that it has removed
+		if r.backup.SealedUsers != nil || r.backup.Users != nil {
+			e.notef("the users in the backup are not restored, because it is of this cluster: to bring back removed ones, restore with %s", e.Terms.Users)
+		}
 	case r.backup.UsersOmitted:
 		return nil, r.usersMissing(errors.New("the backup lacks them, because its cluster had no secret to seal them"), "create them with "+e.Terms.AddUser)
 	case r.backup.SealedUsers != nil:

@@ -19,13 +19,14 @@ type WriteCounts struct {
 	Bytes     int64 // size of their values
 	Unchanged int64 // keys that already had the wanted versions
 	Skipped   int64 // keys that had different values or were deleted meanwhile, and were not to be overwritten
+	Spared    int64 // keys that are not known to have changed at the selected times
 	Expired   int64 // keys whose versions have all expired, by this machine's clock
 	Failed    int64 // keys that could not be written
 }
 
 // Processed returns how many keys are finished.
 func (c WriteCounts) Processed() int64 {
-	return c.Written + c.Unchanged + c.Skipped + c.Expired + c.Failed
+	return c.Written + c.Unchanged + c.Skipped + c.Spared + c.Expired + c.Failed
 }
 
 // writeStats collects WriteCounts. Several keyWriters may share it.
@@ -34,6 +35,7 @@ type writeStats struct {
 	bytes     atomic.Int64
 	unchanged atomic.Int64
 	skipped   atomic.Int64
+	spared atomic.Int64
 	expired   atomic.Int64
 
 	attemptedWrite atomic.Bool // whether any write has been sent
@@ -42,6 +44,8 @@ type writeStats struct {
 	mu       sync.Mutex // guards the following fields
 	failed   int64      // keys that could not be written
 	failures []error    // the errors of the first MaxListedFailures of them
+	undated int64 // spared keys that were deleted at an unknown time
+	undatedKeys []string // the first MaxListedFailures of them
 
 	warnedAt atomic.Pointer[time.Time] // the last warning about backpressure; nil = none
 }
@@ -63,6 +67,15 @@ func (st *writeStats) addFailure(err error) {
 	}
 }
 
+func (st *writeStats) addUndated(key string) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.undated++
+	if len(st.undatedKeys) < MaxListedFailures {
+		st.undatedKeys = append(st.undatedKeys, key)
+	}
+}
+
 func (st *writeStats) counts() WriteCounts {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -71,6 +84,7 @@ func (st *writeStats) counts() WriteCounts {
 		Bytes:     st.bytes.Load(),
 		Unchanged: st.unchanged.Load(),
 		Skipped:   st.skipped.Load(),
+		Spared: st.spared.Load(),
 		Expired:   st.expired.Load(),
 		Failed:    st.failed,
 	}

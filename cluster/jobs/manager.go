@@ -99,6 +99,10 @@ type Manager struct {
 	wake     pacing.Signal
 	runner   atomic.Pointer[runner] // nil unless this node is running a job
 
+	// requested is the last job that this node was asked for. An older node that rewrites the state drops the
+	// options that it does not know, which would turn a narrow restore into a wide one.
+	requested atomic.Pointer[api.Job]
+
 	accessProblem atomic.Pointer[string] // see AccessProblem; nil before the first check
 
 	// Only Run uses these.

@@ -100,7 +100,7 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 		return api.Job{}, err
 	}
 	// Whatever can be checked now is refused without a job.
-	_, chosen, err := m.prepareRestore(ctx, bulk.Engine{Terms: bulk.APITerms, Now: m.config.Now}, id, options)
+	_, chosen, err := m.prepareRestore(ctx, bulk.Engine{Terms: bulk.APITerms, Now: m.config.Now}, id, bulk.RestoreOptions{RestoreRequest: options, Requested: m.config.Now()})
 	if err != nil {
 		return api.Job{}, err
 	}
@@ -174,6 +174,9 @@ func (m *Manager) start(ctx context.Context, job *record) (api.Job, error) {
 		}
 		if err := m.checkCanRun(job); err != nil {
 			return err
+		}
+		if s.active() == nil {
+			m.requested.Store(new(job.Job))
 		}
 		return s.add(job)
 	})

@@ -23,7 +23,7 @@ const (
 	// Records are part of the layout, so their messages are limited. The runner logs all warnings.
 	maxMessages     = 10
 	maxMessageBytes = 600
-	maxUserNames    = 100
+	maxNames = 100 // of users or keys
 )
 
 var errLeaseLost = errors.New("another node has taken over the job")
@@ -44,6 +44,7 @@ type result struct {
 	pruned       backup.PruneResult
 	failures     []string
 	createdUsers []string
+	wouldRestore []string
 	err          error
 }
 
@@ -68,7 +69,8 @@ func (m *Manager) run(ctx context.Context, job *record) error {
 	keeper.Wait()
 
 	return r.finish(ctx, func(s *state, job *record) {
-		job.CreatedUsers = abridgeTo(maxUserNames, outcome.createdUsers)
+		job.CreatedUsers = abridgeTo(maxNames, outcome.createdUsers)
+		job.WouldRestore = outcome.wouldRestore
 		switch {
 		case !wasStopped:
 			r.recordResult(s, job, outcome)

@@ -3,6 +3,7 @@ package jobs
 import (
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -48,7 +49,7 @@ func (r *record) hasSameKey(other *record) bool {
 
 func (r *record) hasSameRequest(other *record) bool {
 	hasSameTarget := r.Kind == other.Kind && r.RequestedID == other.RequestedID && r.ForceDeletion == other.ForceDeletion
-	return hasSameTarget && r.BackupRequest == other.BackupRequest && r.RestoreRequest == other.RestoreRequest
+	return hasSameTarget && r.BackupRequest == other.BackupRequest && reflect.DeepEqual(r.RestoreRequest, other.RestoreRequest)
 }
 
 // lease names the runner of a job. No two leases are equal.
@@ -133,6 +134,9 @@ func (s *state) recordRestore(job *record) {
 	options := job.RestoreRequest
 	if options.DryRun || options.As != "" && options.As != options.Bucket {
 		return // the original buckets are untouched
+	}
+	if options.IsNarrow() {
+		return // it neither completes a restore, nor leaves a bucket half restored
 	}
 	if job.State == api.JobFailed && job.Progress.Restored == 0 {
 		return

@@ -98,7 +98,16 @@ func (r *runner) deleteBackup(ctx context.Context, engine bulk.Engine) result {
 }
 
 func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
-	options := r.job.RestoreRequest
+	options := bulk.RestoreOptions{RestoreRequest: r.job.RestoreRequest, Requested: r.job.Started}
+	if requested := r.manager.requested.Load(); requested != nil && requested.ID == r.job.ID {
+		options.RestoreRequest = requested.RestoreRequest
+	}
+	var wouldRestore []string
+	options.OnDryRun = func(name string) {
+		if len(wouldRestore) < maxNames {
+			wouldRestore = append(wouldRestore, truncate(name))
+		}
+	}
 	operation, chosen, err := r.manager.prepareRestore(ctx, engine, r.job.Backup, options)
 	if err != nil {
 		return result{err: err}
@@ -110,6 +119,7 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 			Restored:  keys.Written,
 			Skipped:   keys.Skipped,
 			Unchanged: keys.Unchanged,
+			Spared: keys.Spared,
 			Expired:   keys.Expired,
 			Failed:    keys.Failed,
 		}
@@ -126,7 +136,10 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 	for _, name := range done.CreatedUsers {
 		r.manager.config.Logger.Info("job has restored a user", "job", r.job.ID, "user", name, "dry_run", options.DryRun)
 	}
-	outcome := result{createdUsers: done.CreatedUsers, err: err}
+	if more := done.Keys.Written - maxNames; more > 0 && options.DryRun {
+		wouldRestore = append(wouldRestore, fmt.Sprintf("and %d more", more))
+	}
+	outcome := result{createdUsers: done.CreatedUsers, wouldRestore: wouldRestore, err: err}
 	for _, failure := range done.Failures {
 		outcome.failures = append(outcome.failures, failure.Error())
 	}
@@ -134,10 +147,26 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 }
 
 // prepareRestore finds the backup with an ID, and checks that it can be restored with the options.
-func (m *Manager) prepareRestore(ctx context.Context, engine bulk.Engine, id string, options api.RestoreRequest) (*bulk.Restore, *backup.Backup, error) {
+func (m *Manager) prepareRestore(ctx context.Context, engine bulk.Engine, id string, options bulk.RestoreOptions) (*bulk.Restore, *backup.Backup, error) {
 	lineage, err := m.config.Lineage.Current()
 	if err != nil {
 		return nil, nil, err
+	}
+	changed, err := options.Changed(engine.Terms)
+	if err != nil {
+		return nil, nil, refusal(err)
+	}
+	if id == api.LatestBackup && !changed.Since.IsZero() {
+		all, err := backup.ReadPartialCatalog(ctx, m.location, func(b *backup.Backup) bool {
+			b.Ranges = nil // those of all backups may not fit in memory
+			return true
+		})
+		if err != nil {
+			return nil, nil, m.locationError(err)
+		}
+		if len(all) > 0 {
+			id = all.BestToRevert(lineage, changed.Since).ID()
+		}
 	}
 	catalog, err := backup.ReadCatalogFor(ctx, m.location, id, lineage)
 	if err != nil {
@@ -160,14 +189,13 @@ func (m *Manager) prepareRestore(ctx context.Context, engine bulk.Engine, id str
 		return nil, nil, request.Reject(api.CodeConflict, `the backup of %s is not encrypted, although the nodes encrypt theirs, so anyone who can write to the location could have made it: if you trust it, restore with "allow_unencrypted":true`, chosen.Name())
 	}
 
-	var identities backup.Identities
 	if chosen.Encrypted {
-		identities, err = backup.ReadIdentities(m.config.IdentityFile)
+		options.Identities, err = backup.ReadIdentities(m.config.IdentityFile)
 		if err != nil {
 			return nil, nil, refusal(fmt.Errorf("--backup-identity-file (RONDO_BACKUP_IDENTITY_FILE) of %s: %w; the backup is encrypted, so put its private key there", m.config.Name, err))
 		}
 	}
-	operation, err := engine.NewRestore(m.location, chosen, bulk.RestoreOptions{RestoreRequest: options, Identities: identities})
+	operation, err := engine.NewRestore(m.location, chosen, options)
 	if err != nil {
 		return nil, nil, refusal(err)
 	}

@@ -105,6 +105,12 @@ func formatReplicaState(state *quorum.ReplicaState) api.ReplicaState {
 		formatted.Digest = fmt.Sprintf("%016x", state.Digest)
 	}
 
+	for _, sibling := range object.Siblings {
+		if at := timestampToTime(sibling.Time); sibling.Tombstone && at.After(formatted.DeletedAt) {
+			formatted.DeletedAt = at
+		}
+	}
+
 	lock, err := register.LockOf(object)
 	if err != nil {
 		formatted.OK = false

@@ -18,6 +18,7 @@ import (
 const (
 	maxIdempotencyKey = 128
 	maxRestorePrefix  = 1024
+	maxRestoreKeys = 16 << 10 // as JSON
 )
 
 // Jobs runs backups and restores; see jobs.Manager.
@@ -125,6 +126,9 @@ func (s *Service) StartRestore(c *call.Call, query JobQuery) error {
 	}
 	if len(options.Prefix) > maxRestorePrefix {
 		return problem.Invalid("prefix: use at most %d bytes", maxRestorePrefix)
+	}
+	if keys, err := json.Marshal(options.Keys); err != nil || len(keys) > maxRestoreKeys {
+		return problem.Invalid(`keys: use at most %d bytes of JSON, or run "rondo restore"`, maxRestoreKeys)
 	}
 	c.LogDetails.DryRun = options.DryRun
 	return s.startJob(c, query, func(ctx context.Context, caller jobs.Caller) (api.Job, error) {
@@ -298,6 +302,10 @@ func (s *Service) ListJobs(c *call.Call) error {
 func hideAdminFields(job *api.Job) {
 	job.Failures = nil
 	job.CreatedUsers = nil
+	job.WouldRestore = nil
+	if job.RestoreRequest.Keys != nil {
+		job.RestoreRequest.Keys = []api.Key{"(hidden)"}
+	}
 	if job.RestoreRequest.Prefix != "" {
 		job.RestoreRequest.Prefix = "(hidden)"
 	}

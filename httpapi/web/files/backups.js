@@ -372,7 +372,7 @@ function restoreForm(view) {
     checkbox(inputs, 'overwrite', 'Overwrite keys that now have a different value'),
     inputs.bucket !== '' &&
       checkbox(inputs, 'noExpiry', 'Restore expired keys too; no restored value will ever expire'),
-    backup.users && checkbox(inputs, 'users', 'Create the users that the cluster lacks'),
+    backup.users && checkbox(inputs, 'users', 'Create all users that the cluster lacks, even removed ones'),
     !backup.encrypted &&
       checkbox(inputs, 'trusted', 'Trust this unencrypted backup, even if the nodes encrypt theirs'),
     h('p', { class: 'actions' },
@@ -387,7 +387,7 @@ function restoreForm(view) {
 function restoreRequest({ inputs }) {
   const { bucket, as, prefix, overwrite, noExpiry, users, trusted } = inputs
   const scope = { bucket, as: as || undefined, prefix: prefix || undefined, no_expiry: noExpiry }
-  return { ...(bucket ? scope : {}), overwrite, users, allow_unencrypted: trusted }
+  return { ...(bucket ? scope : {}), overwrite, users: users || undefined, allow_unencrypted: trusted }
 }
 
 async function sendRestore(view, request) {

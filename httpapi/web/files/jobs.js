@@ -34,6 +34,7 @@ export function jobSummary(job, controls) {
       h('progress', { 'aria-label': 'Progress', ...(total ? { value: keys / total } : {}) }),
     h('p', {}, progressText(job)),
     job.created_users && h('p', {}, createdUsers(job)),
+    job.would_restore && h('pre', { class: 'code', tabindex: 0 }, job.would_restore.join('\n')),
     job.error && h('p', { class: tones[job.state] }, sentence(job.error)),
     job.warnings?.map((text) => h('p', { class: 'warn' }, sentence(text))),
     job.failures && h('pre', { class: 'code', tabindex: 0 }, job.failures.join('\n')),

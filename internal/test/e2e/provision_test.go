@@ -35,8 +35,8 @@ func TestProvisioningGuide(t *testing.T) {
 		r.prints(script, out)
 		return out
 	}
+	secretFile := filepath.Join(t.TempDir(), "secret") // it seals the users in the backup
 	start := func(nodes int) string {
-		secretFile := filepath.Join(t.TempDir(), "secret")
 		return startClusterWith(t, nodes, func(_ int, p *proc.Process) {
 			require.NoError(t, proc.Secure([]*proc.Process{p}, secretFile))
 			p.Args = []string{"--provision-file", filepath.Join(dir, "provision.yaml"), "--admin-password-file", filepath.Join(dir, "admin.password")}

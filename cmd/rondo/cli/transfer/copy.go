@@ -13,8 +13,9 @@ import (
 
 const copyHelp = `Copy the keys of a bucket to another bucket, with all their versions and expiry
 times. Use it to change a setting that is fixed once a bucket has keys, such as
-n. Configure the new bucket first, and repeat the settings that it should keep,
-such as ttl: it gets those of the old bucket only if it has none of its own.
+n. Set only what should change: NEW gets the TTL, type, group and indexes of OLD,
+unless it has others. If NEW lacks them, but already has keys, or was set to
+nothing but defaults, the command fails unless you use --keep-settings.
 
 A key that has no value in NEW is written, even if it was deleted there. A key
 that has different values or a different expiry time in NEW is skipped, unless
@@ -47,6 +48,7 @@ func NewCopyCommand(s *shell.Session) *cobra.Command {
 	cmd.Flags().SortFlags = false
 	cmd.Flags().StringVar(&options.Prefix, "prefix", "", "copy only keys that start with `PREFIX`")
 	cmd.Flags().BoolVar(&options.Overwrite, "overwrite", false, "also replace keys that have different values in NEW")
+	cmd.Flags().BoolVar(&options.KeepSettings, "keep-settings", false, "leave the settings of NEW as they are, if it exists")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		options.Source = args[0]

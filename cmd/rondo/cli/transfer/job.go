@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -153,7 +154,11 @@ func followJob(ctx context.Context, s *shell.Session, c *client.Client, started 
 	for _, failure := range job.Failures {
 		s.Logf("%s", failure)
 	}
-	if err := s.PrintResult(job, describeJob(job)+"\n"+describeCreatedUsers(job.CreatedUsers, job.RestoreRequest)); err != nil {
+	var names strings.Builder
+	for _, name := range job.WouldRestore {
+		names.WriteString("would restore " + name + "\n")
+	}
+	if err := s.PrintResult(job, names.String()+describeJob(job)+"\n"+describeCreatedUsers(job.CreatedUsers, job.RestoreRequest)); err != nil {
 		return err
 	}
 	switch job.State {
@@ -201,6 +206,7 @@ func describeJob(job *api.Job) string {
 	}
 	text += describeCount(job.Progress.Unchanged, "already present")
 	text += describeCount(job.Progress.Skipped, "with different values")
+	text += describeCount(job.Progress.Spared, "changed at other times")
 	text += describeCount(job.Progress.Expired, "expired")
 	text += describeCount(job.Progress.Failed, "failed")
 	if job.Backup != "" {

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"fmt"
@@ -41,11 +42,14 @@ If the manifest of the selected backup is corrupt or unreadable, nothing is
 restored: select another backup with --at. Without --at, any unreadable manifest
 stops the command.
 
-Buckets that do not exist, or were dropped, get their settings from the backup.
+To undo a mistake, select keys with --key, or by the time of their last change
+with --changed-since and --changed-until, and add --overwrite. Those times skip
+and report a deleted key whose tombstone is gone. Try --dry-run first.
 
-A bucket whose immutable settings (n, group, resolve=merge, consistency) differ
-from those in the backup is skipped, and the exit code is 1. Other differences
-are only reported.
+Buckets that are new, empty, or were dropped since the backup get its settings.
+Settings that were changed since are only reported. A bucket whose immutable
+settings (n, group, resolve=merge, consistency) differ, or another bucket with
+keys that lacks the TTL, type or indexes, is skipped, and the exit code is 1.
 
 Keys that cannot be written are listed, all others are restored, and the exit
 code is 1. It is safe to run the command again after an interruption: it writes
@@ -73,7 +77,9 @@ See docs/operations/backup.md.`
 
 const restoreExamples = `  rondo restore s3://my-bucket/rondo
   rondo restore file:///mnt/backup/rondo --bucket carts --at 2026-12-24T14:00:00Z --dry-run
-  rondo restore file:///mnt/backup/rondo --bucket carts --as carts-of-yesterday`
+  rondo restore file:///mnt/backup/rondo --bucket carts --as carts-of-yesterday
+  rondo restore file:///mnt/backup/rondo --bucket carts --key alice --overwrite
+  rondo restore file:///mnt/backup/rondo --changed-since 30m --changed-until 10m --overwrite`
 
 // NewRestoreCommand returns the command "rondo restore".
 func NewRestoreCommand(s *shell.Session) *cobra.Command {
@@ -87,7 +93,7 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 	r := &restorer{}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&r.at, "at", "", "use the newest backup that was complete at this `TIME`, such as 2026-12-24T14:00:00Z, or 2026-12-24 for the end of that day in UTC (default: the newest)")
+	flags.StringVar(&r.at, "at", "", "use the newest backup that was complete at this `TIME`, such as 2026-12-24T14:00:00Z, 2026-12-24 for the end of that day in UTC, or 2h for two hours ago (default: the newest, or the last before --changed-since)")
 	addRestoreFlags(cmd, &r.options.RestoreRequest)
 	flags.StringVar(&r.identityPath, "identity", "", "decrypt the backup with the age private key in `FILE`")
 	flags.StringVar(&r.oldSecretPath, "old-secret-file", "", "unseal the users with the cluster secret in `FILE`, if the nodes no longer have it")
@@ -96,13 +102,13 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 		if err := r.options.Validate(commandTerms); err != nil {
 			return commandError(err)
 		}
-		at, err := parseTime(r.at)
+		at, err := bulk.ParseTime(r.at, time.Now())
 		if err != nil {
-			return shell.UsageError(err)
+			return shell.UsageError(fmt.Errorf("--at %w", err))
 		}
 		ctx, stop := shell.CancelOnInterrupt(cmd.Context(), 0)
 		defer stop()
-		return commandError(r.run(ctx, s, args[0], at))
+		return commandError(r.run(ctx, s, args[0], at.Until))
 	}
 	return cmd
 }
@@ -110,7 +116,11 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 // addRestoreFlags adds the flags that "rondo restore" and "rondo job restore" share.
 func addRestoreFlags(cmd *cobra.Command, options *api.RestoreRequest) {
 	flags := cmd.Flags()
+	var keys []string
 	cmd.PreRun = func(*cobra.Command, []string) {
+		for _, key := range keys {
+			options.Keys = append(options.Keys, api.Key(key))
+		}
 		if flags.Changed("users") && !options.Users {
 			options.SkipUsers = true
 		}
@@ -118,10 +128,13 @@ func addRestoreFlags(cmd *cobra.Command, options *api.RestoreRequest) {
 	flags.StringVar(&options.Bucket, "bucket", "", "restore only this `BUCKET` (default: all)")
 	flags.StringVar(&options.As, "as", "", "with --bucket: restore into the bucket `NEW` instead")
 	flags.StringVar(&options.Prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
+	flags.StringArrayVar(&keys, "key", nil, "with --bucket: restore only this `KEY`; can be repeated")
+	flags.StringVar(&options.ChangedSince, "changed-since", "", "restore only keys whose last change was at or after this `TIME`, such as 2026-12-24T14:00:00Z, or 10m for ten minutes ago")
+	flags.StringVar(&options.ChangedUntil, "changed-until", "", "restore only keys whose last change was at or before this `TIME`")
 	flags.BoolVar(&options.Overwrite, "overwrite", false, "also revert keys that have changed since the backup")
 	flags.BoolVar(&options.NoExpiry, "no-expiry", false, "with --bucket: restore expired values too; no restored value will ever expire")
-	flags.BoolVar(&options.KeepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
-	flags.BoolVar(&options.DryRun, "dry-run", false, "report what would be restored, without writing anything")
+	flags.BoolVar(&options.KeepSettings, "keep-settings", false, "leave the settings of existing buckets as they are, and restore into them anyway")
+	flags.BoolVar(&options.DryRun, "dry-run", false, "name the keys that would be restored, without writing anything")
 	flags.BoolVar(&options.Users, "users", false, "create all users of the backup that the cluster lacks, even removed ones; requires admin access")
 	flags.BoolVar(&options.SkipUsers, "skip-users", false, "create no users")
 }
@@ -142,6 +155,14 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	if err != nil {
 		return err
 	}
+	r.options.Requested = c.ClusterTime()
+	changed, err := r.options.Changed(commandTerms)
+	if err != nil {
+		return err
+	}
+	if at.IsZero() && !changed.Since.IsZero() {
+		at = catalog.BestToRevert(lineage, changed.Since).Ended
+	}
 	chosen, err := engine.ChooseBackup(catalog, lineage, at)
 	if err != nil {
 		return err
@@ -154,6 +175,8 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	if err != nil {
 		return fmt.Errorf("--old-secret-file: %w", err)
 	}
+	names := bufio.NewWriter(s.Stdout)
+	r.options.OnDryRun = func(name string) { _, _ = names.WriteString("would restore " + name + "\n") } // Flush reports errors
 	job, err := engine.NewRestore(location, chosen, r.options)
 	if err != nil {
 		return err
@@ -166,7 +189,7 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	})
 	result, err := job.Run(ctx)
 	stopProgress()
-	printErr := s.PrintText(r.summary(result, chosen, time.Since(began)))
+	printErr := cmp.Or(names.Flush(), s.PrintText(r.summary(result, chosen, time.Since(began))))
 	printOmissions(s, result.Keys, result.Failures)
 	return cmp.Or(err, printErr)
 }
@@ -201,6 +224,9 @@ func (r *restorer) summary(result bulk.RestoreResult, b *backup.Backup, took tim
 	if skipped := result.Keys.Skipped; skipped > 0 {
 		text += fmt.Sprintf("skipped %s with different values; use --overwrite to revert them\n", shell.Plural(skipped, "key"))
 	}
+	if spared := result.Keys.Spared; spared > 0 {
+		text += fmt.Sprintf("spared %s that changed at other times\n", shell.Plural(spared, "key"))
+	}
 	return text
 }
 
@@ -213,20 +239,4 @@ func describeCreatedUsers(names []string, options api.RestoreRequest) string {
 		return "would create users: " + strings.Join(names, ", ") + "\n"
 	}
 	return "created users: " + strings.Join(names, ", ") + "\n"
-}
-
-// parseTime parses the value of --at. A date means the end of that day in UTC, and "" the zero
-// time.
-func parseTime(text string) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if day, err := time.Parse(time.DateOnly, text); err == nil {
-		return day.Add(24*time.Hour - time.Nanosecond), nil
-	}
-	at, err := time.Parse(time.RFC3339, text)
-	if err != nil {
-		return at, fmt.Errorf("--at %s: use a time such as 2026-12-24T14:00:00Z, or a day such as 2026-12-24", text)
-	}
-	return at, nil
 }
