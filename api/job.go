@@ -127,7 +127,7 @@ type RestoreRequest struct {
 	As        string `json:"as,omitempty"`        // with Bucket: the bucket to restore into
 	Prefix    string `json:"prefix,omitempty"`    // with Bucket: only keys that start with it
 	Overwrite bool   `json:"overwrite,omitempty"` // also revert keys that have another value
-	Keys []Key `json:"keys,omitzero"` // with Bucket: only these keys
+	Keys      []Key  `json:"keys,omitzero"`       // with Bucket: only these keys
 	// ChangedSince and ChangedUntil select only the keys whose last write or delete was between them. Each is a
 	// time in the format of RFC 3339, a day in UTC, or a duration before now, such as "10m".
 	ChangedSince string `json:"changed_since,omitempty"`
@@ -232,7 +232,7 @@ type JobProgress struct {
 	Restored  int64 `json:"restored,omitempty"`  // keys written
 	Skipped   int64 `json:"skipped,omitempty"`   // keys that keep another value; see Overwrite
 	Unchanged int64 `json:"unchanged,omitempty"` // keys that already had the backup's value
-	Spared    int64 `json:"spared,omitempty"` // keys that are not known to have changed at the selected times
+	Spared    int64 `json:"spared,omitempty"`    // keys that are not known to have changed at the selected times
 	Expired   int64 `json:"expired,omitempty"`   // keys whose saved values have expired; see NoExpiry
 	Failed    int64 `json:"failed,omitempty"`    // keys that could not be written
 }

@@ -167,7 +167,7 @@ type ReplicaState struct {
 	Found      bool         `json:"found"`
 	Values     []Value      `json:"values,omitzero"`
 	Tombstones int          `json:"tombstones"`
-	DeletedAt time.Time `json:"deleted_at,omitzero"` // when the newest tombstone was written
+	DeletedAt  time.Time    `json:"deleted_at,omitzero"` // when the newest tombstone was written
 	Clock      []ClockEntry `json:"clock"`
 	Digest     string       `json:"digest"` // equal if and only if the stored objects are equal
 	Hint       bool         `json:"hint"`   // a fallback replica stores this as a hint

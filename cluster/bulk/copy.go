@@ -12,10 +12,10 @@ import (
 
 // CopyOptions are the options of a copy.
 type CopyOptions struct {
-	Source    string
-	Target    string
-	Prefix    string
-	Overwrite bool // replace keys that have different values in Target
+	Source       string
+	Target       string
+	Prefix       string
+	Overwrite    bool // replace keys that have different values in Target
 	KeepSettings bool // leave the settings of a Target that exists as they are
 }
 

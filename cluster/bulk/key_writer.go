@@ -38,7 +38,7 @@ type keyWriter struct {
 	ignoreReadOnly bool // write in read-only mode too
 	noExpiry       bool // write all versions, without their expiry times
 
-	changed Interval // unless it is zero, only keys whose last change is in it are written
+	changed  Interval          // unless it is zero, only keys whose last change is in it are written
 	onDryRun func(name string) // see RestoreOptions.OnDryRun; may be nil
 
 	sawExpired atomic.Bool // whether a key was left out because it has expired

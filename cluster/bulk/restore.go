@@ -27,7 +27,7 @@ type RestoreOptions struct {
 	api.RestoreRequest
 	Identities backup.Identities // decrypt an encrypted backup
 	OldSecret  *secret.Secret    // unseals the users; if it is nil, a node does
-	Requested  time.Time // what durations such as 10m count back from; zero means now
+	Requested  time.Time         // what durations such as 10m count back from; zero means now
 
 	// OnDryRun, unless nil, gets each key that a dry run would write, as BUCKET/KEY. Calls do not overlap.
 	OnDryRun func(name string)
@@ -79,8 +79,8 @@ type Restore struct {
 	location store.Store
 	backup   *backup.Backup
 	reader   *backup.Reader
-	keys *keySelection
-	changed Interval
+	keys     *keySelection
+	changed  Interval
 
 	stats          writeStats
 	users          *UserCounts

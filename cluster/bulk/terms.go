@@ -33,10 +33,10 @@ type Terms struct {
 	Bucket       string
 	As           string
 	Prefix       string
-	Key string
+	Key          string
 	ChangedSince string
 	ChangedUntil string
-	Overwrite string
+	Overwrite    string
 	NoExpiry     string
 	KeepSettings string
 
@@ -76,10 +76,10 @@ var APITerms = Terms{
 	Bucket:        `"bucket"`,
 	As:            `"as"`,
 	Prefix:        `"prefix"`,
-	Key: `"keys"`,
-	ChangedSince: `"changed_since"`,
-	ChangedUntil: `"changed_until"`,
-	Overwrite: `"overwrite"`,
+	Key:           `"keys"`,
+	ChangedSince:  `"changed_since"`,
+	ChangedUntil:  `"changed_until"`,
+	Overwrite:     `"overwrite"`,
 	NoExpiry:      `"no_expiry":true`,
 	KeepSettings:  `"keep_settings"`,
 	LocalReads:    "consistency=local",

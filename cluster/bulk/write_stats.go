@@ -35,17 +35,17 @@ type writeStats struct {
 	bytes     atomic.Int64
 	unchanged atomic.Int64
 	skipped   atomic.Int64
-	spared atomic.Int64
+	spared    atomic.Int64
 	expired   atomic.Int64
 
 	attemptedWrite atomic.Bool // whether any write has been sent
 	clockBehind    atomic.Bool // whether a restored revision was ahead of the cluster's clock
 
-	mu       sync.Mutex // guards the following fields
-	failed   int64      // keys that could not be written
-	failures []error    // the errors of the first MaxListedFailures of them
-	undated int64 // spared keys that were deleted at an unknown time
-	undatedKeys []string // the first MaxListedFailures of them
+	mu          sync.Mutex // guards the following fields
+	failed      int64      // keys that could not be written
+	failures    []error    // the errors of the first MaxListedFailures of them
+	undated     int64      // spared keys that were deleted at an unknown time
+	undatedKeys []string   // the first MaxListedFailures of them
 
 	warnedAt atomic.Pointer[time.Time] // the last warning about backpressure; nil = none
 }
@@ -84,7 +84,7 @@ func (st *writeStats) counts() WriteCounts {
 		Bytes:     st.bytes.Load(),
 		Unchanged: st.unchanged.Load(),
 		Skipped:   st.skipped.Load(),
-		Spared: st.spared.Load(),
+		Spared:    st.spared.Load(),
 		Expired:   st.expired.Load(),
 		Failed:    st.failed,
 	}

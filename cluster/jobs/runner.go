@@ -23,7 +23,7 @@ const (
 	// Records are part of the layout, so their messages are limited. The runner logs all warnings.
 	maxMessages     = 10
 	maxMessageBytes = 600
-	maxNames = 100 // of users or keys
+	maxNames        = 100 // of users or keys
 )
 
 var errLeaseLost = errors.New("another node has taken over the job")

@@ -119,7 +119,7 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 			Restored:  keys.Written,
 			Skipped:   keys.Skipped,
 			Unchanged: keys.Unchanged,
-			Spared: keys.Spared,
+			Spared:    keys.Spared,
 			Expired:   keys.Expired,
 			Failed:    keys.Failed,
 		}
@@ -165,7 +165,8 @@ func (m *Manager) prepareRestore(ctx context.Context, engine bulk.Engine, id str
 			return nil, nil, m.locationError(err)
 		}
 		if len(all) > 0 {
-			id = all.BestToRevert(lineage, changed.Since).ID()
+			best := all.BestToRevert(lineage, changed.Since)
+			id = best.ID()
 		}
 	}
 	catalog, err := backup.ReadCatalogFor(ctx, m.location, id, lineage)

@@ -18,7 +18,7 @@ import (
 const (
 	maxIdempotencyKey = 128
 	maxRestorePrefix  = 1024
-	maxRestoreKeys = 16 << 10 // as JSON
+	maxRestoreKeys    = 16 << 10 // as JSON
 )
 
 // Jobs runs backups and restores; see jobs.Manager.

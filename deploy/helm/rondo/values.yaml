@@ -131,7 +131,7 @@ backup:
   encryptTo: []
   # Secret that has a private key of age under the key `identity`, to restore encrypted backups.
   identitySecret: ""
-  # Include users and their password hashes.
+  # In encrypted backups, also store users in a form that needs no cluster secret.
   users: false
   # Pause writes to linearizable buckets while scheduled backups read them.
   consistent: false

@@ -70,6 +70,7 @@ function restoreProgress(job) {
   ]
   if (unchanged) parts.push(`${count(unchanged)} already present`)
   if (skipped) parts.push(`${count(skipped)} skipped (changed since the backup)`)
+  if (job.progress.spared) parts.push(`${count(job.progress.spared)} changed at other times`)
   if (expired) parts.push(`${count(expired)} expired`)
   if (failed) parts.push(`${count(failed)} failed`)
   return `${parts.join(', ')}.`

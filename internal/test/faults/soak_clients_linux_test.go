@@ -597,7 +597,7 @@ func (s *soak) restoreAndCompare(dir string) {
 	defer cancel()
 	s.must(proc.StartAll(ctx, target.nodes))
 	env := []string{"RONDO_NODE=" + strings.Join(target.urls(), ",")}
-	if err := runCLI(s.t.Context(), env, "restore", dir); err != nil {
+	if err := runCLI(s.t.Context(), env, "restore", dir, "--skip-users"); err != nil {
 		s.failf("%v", err)
 		return
 	}
