@@ -72,7 +72,7 @@ func (r *Restore) selectUsers(ctx context.Context) ([]api.User, error) {
 	case r.backup.SealedUsers != nil:
 		users, err := r.unsealUsers(ctx)
 		if err != nil && !errors.Is(err, errUsersMissing) {
-			err = r.usersMissing(err, cmp.Or(AdviceOf(err), "choose another backup with "+e.Terms.SelectBackup))
+			err = r.usersMissing(err, cmp.Or(AdviceOf(err), "try again, or choose another backup with "+e.Terms.SelectBackup))
 		}
 		return users, err
 	case r.backup.Users != nil: // anyone who can write to the location could have added an admin to these

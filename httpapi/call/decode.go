@@ -114,7 +114,7 @@ func decodeValue(raw []byte, target reflect.Value) error {
 		return decodeStruct(raw, target)
 	case kind == reflect.Map:
 		return decodeMap(raw, target)
-	case kind == reflect.Slice && !hasUnmarshaler:
+	case kind == reflect.Slice && !hasUnmarshaler && target.Type() != reflect.TypeFor[[]byte](): // which is base64
 		return decodeSlice(raw, target)
 	}
 	return decodeScalar(raw, target)
