@@ -36,7 +36,7 @@ func ParseTime(text string, now time.Time) (Interval, error) {
 	}
 	at, err := time.Parse(time.RFC3339, strings.Replace(text, " ", "T", 1))
 	if err != nil {
-		return Interval{}, fmt.Errorf("%.40q: use a time such as 2026-12-24T14:00:00Z, a day such as 2026-12-24, or a duration before now such as 10m", text)
+		return Interval{}, fmt.Errorf("%.40s: use a time such as 2026-12-24T14:00:00Z, a day such as 2026-12-24, or a duration before now such as 10m", humanize.Quote(text))
 	}
 	return Interval{at, at}, nil
 }

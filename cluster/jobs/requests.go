@@ -99,13 +99,13 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 	if err := m.requireLocation(); err != nil {
 		return api.Job{}, err
 	}
+	job := m.newRecord(api.JobRestore, caller)
 	// Whatever can be checked now is refused without a job.
-	_, chosen, err := m.prepareRestore(ctx, bulk.Engine{Terms: bulk.APITerms, Now: m.config.Now}, id, bulk.RestoreOptions{RestoreRequest: options, Requested: m.config.Now()})
+	_, chosen, err := m.prepareRestore(ctx, bulk.Engine{Terms: bulk.APITerms, Now: m.config.Now}, id, bulk.RestoreOptions{RestoreRequest: options, Requested: job.Started})
 	if err != nil {
 		return api.Job{}, err
 	}
 
-	job := m.newRecord(api.JobRestore, caller)
 	job.RestoreRequest = options
 	job.RequestedID = id
 	job.Backup = chosen.Name()
