@@ -150,6 +150,9 @@ func (s *shapeTest) member(at string, shape reflect.Type, schema *openapi3.Schem
 	if shape.Kind() == reflect.Pointer {
 		shape = shape.Elem()
 	}
+	if shape == reflect.TypeFor[[]byte]() { // in base64
+		shape = reflect.TypeFor[string]()
+	}
 	_, own := reflect.New(shape).Interface().(json.Unmarshaler)
 	if s.seen[schema] || own || shape == reflect.TypeFor[time.Time]() {
 		return // compared, or read and written by itself

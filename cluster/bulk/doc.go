@@ -32,7 +32,10 @@
 //	import_dry_run.go   predicts which records the nodes would refuse
 //	key_set.go          finds the duplicate keys of an import
 //	checkpoint.go       where an import resumes
-//	users.go            backs up and restores users
+//	backup_users.go     backs up users
+//	users.go            restores users
+//	restore_select.go   selects the keys of a narrow restore
+//	adopt_settings.go   gives an existing bucket the settings that it lacks
 //	pause.go            keeps writes paused for a consistent backup
 //	key_writer.go       writes the keys that a bucket is missing
 //	target_reader.go    reads their current values, with bounded memory

@@ -14,7 +14,7 @@
 //	jobs.go     backup and restore jobs
 //	node.go     node status, data loss, hints, tombstones
 //	ring.go     the ring and its changes
-//	users.go    user management
+//	users.go    user management; sealed_users.go seals them for backups
 //	history.go  metric history and events
 //	repair.go   manual anti-entropy repair
 package ops
