@@ -105,7 +105,7 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 	var wouldRestore []string
 	options.OnDryRun = func(name string) {
 		if len(wouldRestore) < maxNames {
-			wouldRestore = append(wouldRestore, )
+			wouldRestore = append(wouldRestore, humanize.Abbreviate(name, maxMessageBytes))
 		}
 	}
 	operation, chosen, err := r.manager.prepareRestore(ctx, engine, r.job.Backup, options)
