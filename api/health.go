@@ -102,5 +102,5 @@ const (
 	WarningUnknownSetting   = "unknown_setting"   // a node ignores a RONDO_* variable
 	WarningVersionMismatch  = "version_mismatch"  // nodes run different versions
 	WarningWriteBacklog     = "write_backlog"     // compaction is so far behind that writes are refused
-	WarningWritesPaused     = "writes_paused"     // a consistent backup has paused writes
+	WarningWritesPaused     = "writes_paused"     // only nodes of 8e6c0a85 report it
 )

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"errors"
 	"fmt"
 	"time"
 )
@@ -57,36 +56,15 @@ type Backup struct {
 
 // BackupRequest is the optional body of POST /v1/backups.
 type BackupRequest struct {
-	// Consistent pauses writes to linearizable buckets while their keys are read.
+	// Consistent fails a backup that cannot keep transactions whole, as during an upgrade.
 	Consistent bool `json:"consistent,omitempty"`
-	// MaxPause is the duration after which those writes resume and the backup fails, such as "2m". ""
-	// means DefaultMaxPause.
+	// MaxPause has no effect, because backups pause nothing.
 	MaxPause string `json:"max_pause,omitempty"`
 	// KeepUntil protects the backup from retention and deletion; see ParseKeepUntil.
 	KeepUntil string `json:"keep_until,omitempty"`
 	// Force takes the location over from another cluster, backs up although a restore is incomplete, and
 	// accepts that the location has lost backups.
 	Force bool `json:"force,omitempty"`
-}
-
-// DefaultMaxPause is how long a consistent backup may pause writes, unless it is given another limit.
-const DefaultMaxPause = 30 * time.Second
-
-// PauseLimit parses and validates MaxPause.
-//
-// It is internal to Rondo, and may change in any release.
-func (r BackupRequest) PauseLimit() (time.Duration, error) {
-	if r.MaxPause == "" {
-		return DefaultMaxPause, nil
-	}
-	if !r.Consistent {
-		return 0, errors.New("only consistent backups pause writes: ask for one, or omit the limit")
-	}
-	limit, err := ParseDuration(r.MaxPause)
-	if err != nil || limit <= 0 {
-		return 0, fmt.Errorf("%.40q: use a positive duration, such as 30s or 5m", r.MaxPause)
-	}
-	return limit, nil
 }
 
 // BackupChange is the body of PATCH /v1/backups/{id}.

@@ -3,7 +3,7 @@
 //
 //   - What the members agree on: paxos, topology, auth, clock and dynamotable.
 //   - What is gathered from all members: health, history and watch.
-//   - Work on whole buckets: purge, bulk, and for backups also backup, jobs, lineage and pause.
+//   - Work on whole buckets: purge, bulk, and for backups also backup, jobs and lineage.
 //
 // A package belongs here only if it fits one of these groups. Reading and writing the replicas of a key
 // belongs in quorum, repairing them in antientropy, detecting failures in gossip, and serving HTTP in

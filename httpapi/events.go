@@ -24,7 +24,6 @@ var operatorActions = map[string]string{
 	"PATCH /v1/backups/{id}":           "kept or released backup",
 	"DELETE /v1/backups/{id}":          "requested the deletion of backup",
 	"DELETE /v1/jobs/{id}":             "cancelled a job",
-	"POST /v1/cluster/write-pauses":    "paused writes for a backup",
 	"PUT " + settingsPattern:           changedSettings,
 	"PATCH " + settingsPattern:         changedSettings,
 	"DELETE " + settingsPattern:        "dropped bucket",

@@ -546,8 +546,6 @@ func (f *replica) NeedsUpgrade() bool { return false }
 
 func (f *replica) Formed() <-chan struct{} { return f.formed }
 
-func (f *replica) PauseReason() string { return "" }
-
 func (f *replica) ReadOnlyReason() string { return ring.ReadOnlyReason(f.Layout()) }
 
 func (f *replica) Survey(context.Context, time.Duration) (api.Cluster, []api.Impairment, []api.Warning) {

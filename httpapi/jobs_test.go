@@ -13,9 +13,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/jobs"
-	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/httpapi/ops"
-	"github.com/rondodb/rondo/peer/rpc"
 )
 
 func (f *replica) Jobs() ops.Jobs { return fakeJobs{interval: f.backupInterval} }
@@ -30,9 +28,15 @@ func (l fakeLineage) Advance(context.Context) (*api.Lineage, error) { return l.C
 
 func (f *replica) UsesTransactions() bool { return false }
 
-func (f *replica) WritePauses() ops.WritePauses {
-	return pause.New(rpc.NewMux("n1", nil), func() []rpc.Node { return nil })
-}
+func (f *replica) TxnLogs() ops.TxnLogs { return fakeTxnLogs{} }
+
+type fakeTxnLogs struct{}
+
+func (fakeTxnLogs) BeginHold(context.Context) (string, error) { return "log", nil }
+
+func (fakeTxnLogs) RenewHold(context.Context, string) error { return nil }
+
+func (fakeTxnLogs) EndHold(context.Context, string) error { return nil }
 
 // fakeJobs has the jobs "running" and "failed"; all others have succeeded. Package node tests the real ones.
 type fakeJobs struct{ interval time.Duration }
@@ -202,7 +206,7 @@ func TestJobsAreAudited(t *testing.T) {
 		p.status(rawRequest("", "DELETE "+someBackupPath, ""))
 		p.status(rawRequest("", "DELETE "+someBackupPath+"?force=true", ""))
 		p.status(rawRequest("", "DELETE /v1/jobs/running", ""))
-		p.status(rawRequest("", "POST /v1/cluster/write-pauses", ""))
+		p.status(rawRequest("", "POST /v1/cluster/txn-logs", ""))
 	})
 	assert.Regexp(t, `prefix.*\(hidden\)`, log.String())
 	assert.Contains(t, log.String(), `action="POST /v1/backups"`)
@@ -211,5 +215,5 @@ func TestJobsAreAudited(t *testing.T) {
 	assert.Regexp(t, `action="DELETE /v1/backups".*2026-12-24T02:00:00Z`, log.String())
 	assert.Contains(t, log.String(), `action="DELETE /v1/backups?force=true"`)
 	assert.Regexp(t, `action="DELETE /v1/jobs".*running`, log.String())
-	assert.Contains(t, log.String(), `action="POST /v1/cluster/write-pauses"`)
+	assert.Contains(t, log.String(), `action="POST /v1/cluster/txn-logs"`)
 }

@@ -196,9 +196,6 @@ func examples(s *openapi3.Schema) (out []any) {
 				if name == "consistency" {
 					delete(more, "w")
 				}
-				if name == "max_pause" { // other backups have no pause
-					more["consistent"] = true
-				}
 				out = append(out, more)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
@@ -26,6 +27,13 @@ import (
 // Transact implements kv.Transactions. The fake has no transactions of its own; see TxnRules.
 func (f *replica) Transact(_ context.Context, transaction txn.Request) (txn.Result, error) {
 	return f.transact(transaction)
+}
+
+// ReadLog implements kv.Transactions. It has a put and a delete.
+func (f *replica) ReadLog(context.Context, string, *budget.Share) (txn.LogPage, error) {
+	put := vclock.Object{Siblings: []vclock.Sibling{{Value: []byte("1"), ContentType: vclock.TypeJSON}}}
+	writes := []txn.LoggedWrite{{Key: ring.NewKey("a", "put"), Object: put}, {Key: ring.NewKey("a", "deleted")}}
+	return txn.LogPage{Transactions: [][]txn.LoggedWrite{writes}}, nil
 }
 
 // newTxnReplica returns a replica with the linearizable buckets a and b. It fails the test if a

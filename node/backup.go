@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
@@ -32,10 +31,6 @@ func (c *Config) backupSettings() (jobs.Settings, error) {
 	if c.BackupConsistent && c.BackupInterval < 0 {
 		return jobs.Settings{}, errors.New("--backup-consistent applies to scheduled backups, and needs --backup-interval")
 	}
-	scheduled := api.BackupRequest{Consistent: c.BackupConsistent, MaxPause: c.BackupMaxPause}
-	if _, err := scheduled.PauseLimit(); err != nil {
-		return jobs.Settings{}, fmt.Errorf("--backup-max-pause: %w", err)
-	}
 	if strings.HasPrefix(c.BackupIdentityFile, "AGE-SECRET-KEY-") {
 		return jobs.Settings{}, errors.New("--backup-identity-file takes the name of a file, not the private key itself")
 	}
@@ -53,7 +48,6 @@ func (c *Config) backupSettings() (jobs.Settings, error) {
 		Store:        location,
 		Interval:     c.BackupInterval,
 		Consistent:   c.BackupConsistent,
-		MaxPause:     c.BackupMaxPause,
 		Users:        c.BackupUsers,
 		Recipients:   recipients,
 		IdentityFile: c.BackupIdentityFile,
@@ -97,19 +91,15 @@ func (in *instance) buildJobs() error {
 		Logger:    in.log,
 		Now:       in.clock.Now,
 		Client:    func() *client.Client { return in.api.LocalClient() },
-		Pace:      jobPacer(in.throttle(), in.pauses.IsPaused),
+		Pace:      jobPacer(in.throttle()),
 		OnEnded:   in.history.RecordJob,
 	}))
 	return nil
 }
 
-// jobPacer returns the function with which jobs yield to slow client requests. While writes are paused
-// it does not wait, because that would prolong their outage up to tenfold.
-func jobPacer(throttle pacing.Throttle, isPaused func() bool) func(context.Context, time.Duration) error {
+// jobPacer returns the function with which jobs yield to slow client requests.
+func jobPacer(throttle pacing.Throttle) func(context.Context, time.Duration) error {
 	return func(ctx context.Context, took time.Duration) error {
-		if isPaused() {
-			return ctx.Err()
-		}
 		return throttle.Pause(ctx, pacing.Maintenance, took)
 	}
 }
@@ -126,8 +116,8 @@ func (in *instance) Jobs() ops.Jobs { return in.jobs }
 // Lineage returns the service that distinguishes the cluster from its clones.
 func (in *instance) Lineage() ops.Lineage { return in.lineage }
 
-// WritePauses returns the service that pauses writes.
-func (in *instance) WritePauses() ops.WritePauses { return in.pauses }
+// TxnLogs returns the service that keeps the writes of transactions for backups.
+func (in *instance) TxnLogs() ops.TxnLogs { return in.transactions }
 
 // UsesTransactions reports whether a transaction has ever locked a key in this cluster.
 func (in *instance) UsesTransactions() bool { return in.buckets.UsesTransactions() }

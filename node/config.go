@@ -86,8 +86,8 @@ type Config struct {
 	BackupTo           string        // directory or S3 URL of the cluster's own backups; "" = none
 	BackupInterval     time.Duration // of scheduled backups; negative = none
 	BackupTime         string        // time of day of scheduled backups, as HH:MM in UTC; "" = midnight
-	BackupConsistent   bool          // scheduled backups pause writes
-	BackupMaxPause     string        // limit of that pause, such as "2m"; "" = api.DefaultMaxPause
+	BackupConsistent   bool          // see api.BackupRequest.Consistent; for scheduled backups
+	BackupMaxPause     string        // has no effect
 	BackupKeep         []string      // retention rules; none = keep all backups
 	BackupUsers        bool          // backups may store password hashes unsealed
 	BackupEncryptTo    []string      // age public keys

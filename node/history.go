@@ -119,7 +119,7 @@ func (in *instance) nodesToQuery() []rpc.Node {
 	self := in.store.NodeID()
 	nodes := []rpc.Node{{ID: self, Name: in.nodeName(self), Alive: true}}
 	for _, other := range in.otherNodes() {
-		// An unreachable node is called too: it may be serving clients, and a write pause must not skip it.
+		// An unreachable node is called too: it may be serving clients.
 		id := ring.NodeID(other.ID)
 		nodes = append(nodes, rpc.Node{ID: id, Name: other.Name, Alive: in.members.Alive(id)})
 	}

@@ -180,8 +180,6 @@ var instanceMetrics = metrics.Table[*instance]{
 				emit(kind == running, "kind", string(kind))
 			}
 		}),
-	metrics.Value(metrics.Membership.Gauge("rondo_writes_paused", "1 while a consistent backup has paused writes, else 0."),
-		func(in *instance) any { return in.pauses.IsPaused() }),
 	metrics.Value(metrics.Membership.Gauge("rondo_gossip_health_score", "Local health score of the failure detector: 0 if this node keeps up with its probes, higher if it is slow itself."),
 		func(in *instance) any { return in.members.HealthScore() }),
 	metrics.Value(metrics.Membership.Counter("rondo_gossip_rejoin_attempts_total", "Attempts to reconnect to missing nodes."),

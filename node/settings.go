@@ -235,14 +235,14 @@ func (c *Config) settings() []Setting {
 			Name:    "backup-consistent",
 			Group:   groupBackup,
 			Default: "false",
-			Help:    "pause writes to linearizable buckets while scheduled backups read them, so that backups contain no partial transaction",
+			Help:    "fail scheduled backups that cannot keep transactions whole, as during an upgrade",
 			value:   boolValue(&c.BackupConsistent),
 		},
 		{
 			Name:        "backup-max-pause",
 			Group:       groupBackup,
 			Placeholder: "TIME",
-			Help:        "how long --backup-consistent may pause writes; then the backup fails, and an ordinary one follows (default: 30s)",
+			Help:        "has no effect, because backups pause nothing",
 			value:       stringValue(&c.BackupMaxPause),
 		},
 		{

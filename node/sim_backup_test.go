@@ -53,6 +53,11 @@ func (b *backupTest) backUpTo(location *simLocation) (*backup.Backup, map[string
 	b.t.Helper()
 	result, err := b.run(location)
 	require.NoError(b.t, err)
+	return result.Backup, b.valuesOf(location, result)
+}
+
+func (b *backupTest) valuesOf(location *simLocation, result bulk.BackupResult) map[string][]api.Value {
+	b.t.Helper()
 	reader, err := backup.NewReader(location, result.Backup, b.identities)
 	require.NoError(b.t, err)
 	values := map[string][]api.Value{}
@@ -69,8 +74,10 @@ func (b *backupTest) backUpTo(location *simLocation) (*backup.Backup, map[string
 			values[name] = object.Values
 		}
 	}
-	require.Len(b.t, values, int(result.Backup.Keys))
-	return result.Backup, values
+	if !slices.ContainsFunc(result.Backup.Ranges, func(r backup.Range) bool { return r.Redo }) {
+		require.Len(b.t, values, int(result.Backup.Keys))
+	}
+	return values
 }
 
 func (b *backupTest) backUp() (*backup.Backup, map[string][]api.Value) {

@@ -430,9 +430,6 @@ func TestFencedNodeCannotControlTheSurvivors(t *testing.T) {
 		assert.Contains(t, relayed.Detail, "forced failover")
 		assert.False(t, survivor.Hints().Paused, "hints are paused on the survivor")
 
-		a.call("n1", http.MethodPost, "cluster/write-pauses", "", former...)
-		assert.Empty(t, survivor.ReadOnlyReason())
-
 		assert.Equal(t, http.StatusForbidden, a.call("n1", http.MethodGet, "export/b?salvage=true", "", former...).Status)
 		a.ok("n1", http.MethodGet, "node?node=n2", "", former...)
 	})

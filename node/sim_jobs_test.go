@@ -206,7 +206,7 @@ func (j *jobTest) backupMessage() string {
 	j.t.Helper()
 	var messages []string
 	for _, warning := range decodeResponse[api.ClusterHealth](j.t, j.ok(j.observer(), http.MethodGet, "cluster/health", "")).Warnings {
-		if warning.Code == api.WarningBackup || warning.Code == api.WarningWritesPaused {
+		if warning.Code == api.WarningBackup {
 			messages = append(messages, warning.Message)
 		}
 	}
@@ -497,35 +497,6 @@ func TestJobRestoreStartsWithManyBackups(t *testing.T) {
 	})
 }
 
-const consistentBackup = `{"consistent":true,"max_pause":"2m"}`
-
-// fillLinearizable is fill for new, linearizable buckets.
-func (j *jobTest) fillLinearizable() {
-	j.t.Helper()
-	for _, bucket := range jobBuckets {
-		j.createBucket(bucket, linearizableSettings)
-	}
-	j.fill("k")
-}
-
-// startPaused starts a consistent backup on n1, and returns while it is reading keys.
-func (j *jobTest) startPaused() string {
-	j.t.Helper()
-	id := j.start("n1", "backups", consistentBackup)
-	for i := 0; j.job("n1", id).Progress.Keys == 0; i++ {
-		require.Less(j.t, i, 300, "the backup makes no progress")
-		time.Sleep(100 * time.Millisecond)
-	}
-	for _, node := range []string{"n1", "n2", "n3"} {
-		require.Equal(j.t, "503 writes_paused not_applied", j.write(node), node)
-	}
-	return id
-}
-
-func (j *jobTest) write(node string) string {
-	return j.call(node, http.MethodPut, "kv/a/probe", "1").summary()
-}
-
 // restFor replaces the second for which the jobs of a jobTest rest.
 func restFor(d time.Duration) func(*jobs.Config) {
 	return func(c *jobs.Config) {
@@ -533,83 +504,23 @@ func restFor(d time.Duration) func(*jobs.Config) {
 	}
 }
 
-func TestJobsYieldUnlessWritesArePaused(t *testing.T) {
+func TestJobsYieldToSlowRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rest := func(pressure float64, isPaused bool) time.Duration {
-			pace := jobPacer(pacing.Throttle{Pressure: func() float64 { return pressure }}, func() bool { return isPaused })
+		rest := func(pressure float64) time.Duration {
+			pace := jobPacer(pacing.Throttle{Pressure: func() float64 { return pressure }})
 			began := time.Now()
 			require.NoError(t, pace(t.Context(), 100*time.Millisecond))
 			return time.Since(began)
 		}
-		assert.Zero(t, rest(1, false))
-		assert.Equal(t, 300*time.Millisecond, rest(2, false))
-		assert.Zero(t, rest(2, true))
-	})
-}
-
-func TestConsistentBackupPausesWrites(t *testing.T) {
-	withJobs(t, restFor(10*time.Second), func(t *testing.T, j *jobTest) {
-		j.fillLinearizable()
-		id := j.startPaused()
-		j.ok("n2", http.MethodDelete, "cluster/read-only", "")
-		time.Sleep(api.WritePauseLease + time.Second)
-		assert.Equal(t, "503 writes_paused not_applied", j.write("n3"))
-		assert.Contains(t, j.backupMessage(), "paused")
-		j.await("n2", id, api.JobSucceeded)
-		assert.Equal(t, "200", j.write("n3"))
-		assert.True(t, j.backups()[0].Consistent)
-
-		id = j.startPaused()
-		j.ok("n2", http.MethodPut, "cluster/read-only", `{"reason":"maintenance"}`)
-		j.await("n2", id, api.JobSucceeded)
-		assert.Equal(t, "maintenance", j.call("n3", http.MethodPut, "kv/a/k", "1").Detail)
-	})
-}
-
-func TestConsistentBackupFailsUnlessPauseHeld(t *testing.T) {
-	for name, c := range map[string]struct {
-		rest   time.Duration
-		faults string
-		want   string
-	}{
-		// This backup ends before its first renewal, so only the last check can notice.
-		"a node restarts":    {time.Second, "crash n3; start n3", "write pause"},
-		"a node is isolated": {10 * time.Second, "cut n3 n1; cut n3 n2", "n3"},
-		"the runner dies":    {10 * time.Second, "crash n1", "n1 is down"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withJobs(t, restFor(c.rest), func(t *testing.T, j *jobTest) {
-				j.fillLinearizable()
-				id := j.startPaused()
-				j.do(strings.Split(c.faults, "; ")...)
-				time.Sleep(api.WritePauseLease + time.Second)
-				assert.False(t, j.s.hosts[2].running().pauses.IsPaused())
-				assert.Contains(t, j.await("n2", id, api.JobFailed).Error, c.want)
-				assert.Equal(t, "200", j.write("n2"))
-				assert.Empty(t, j.backups())
-			})
-		})
-	}
-}
-
-func TestConsistentBackupUploadsAfterPause(t *testing.T) {
-	withJobs(t, nil, func(t *testing.T, j *jobTest) {
-		j.createBucket("a", linearizableSettings)
-		j.ok("n1", http.MethodPut, "kv/a/large", strings.Repeat("x", 4<<20)) // a range of its own
-		release := j.hang("put data")
-		id := j.startPaused()
-		j.do("wait 5s")
-		assert.Equal(t, "200", j.write("n3"))
-		release()
-		j.await("n2", id, api.JobSucceeded)
+		assert.Zero(t, rest(1))
+		assert.Equal(t, 300*time.Millisecond, rest(2))
 	})
 }
 
 // Transactions move money between two buckets, which a backup reads a second apart.
-func TestConsistentBackupHoldsWholeTransactions(t *testing.T) {
+func TestBackupJobsAndCommandsHoldWholeTransactions(t *testing.T) {
 	startSignalHandling()
 	withJobs(t, nil, func(t *testing.T, j *jobTest) {
-		const warning = "may hold part of a transaction"
 		for _, bucket := range []string{"a", "b"} {
 			j.createBucket(bucket, linearizableSettings)
 			j.ok("n1", http.MethodPut, "kv/"+bucket+"/k", `{"n":0}`)
@@ -620,18 +531,16 @@ func TestConsistentBackupHoldsWholeTransactions(t *testing.T) {
 		var clients sync.WaitGroup
 		defer clients.Wait()
 		defer stop()
-		j.s.delayPeers("n3", 20*time.Millisecond) // so that a pause begins in the middle of a transaction
+		j.s.delayPeers("n3", 20*time.Millisecond)
 		clients.Go(func() {
 			for pacing.Sleep(ctx, 20*time.Millisecond) == nil {
 				j.call("n3", http.MethodPost, "txn", `[{"bucket":"a","patch":"k","value":{"n":{"$add":-1}}},{"bucket":"b","patch":"k","value":{"n":{"$add":1}}}]`)
 			}
 		})
 		j.run("backups", "", api.JobSucceeded)
-		for range effort.Pick(1, 6) {
-			j.run("backups", consistentBackup, api.JobSucceeded)
-		}
+		j.run("backups", `{"consistent":true,"max_pause":"2m"}`, api.JobSucceeded)
 		byCommand := t.TempDir()
-		j.rondo(shell.ExitOK, "backed up 2 keys", "backup", byCommand, "--consistent")
+		j.rondo(shell.ExitOK, "backed up 2 keys", "backup", byCommand)
 		stop()
 		clients.Wait()
 
@@ -641,14 +550,9 @@ func TestConsistentBackupHoldsWholeTransactions(t *testing.T) {
 			}
 			return sum
 		}
-		j.rondo(shell.ExitOK, warning, "backup", "list")
 		for i, b := range j.backups() {
-			restore := j.run("backups/"+b.ID+"/restore", `{"overwrite":true}`, api.JobSucceeded)
-			if i == 1 {
-				assert.NotZero(t, total(), "the ordinary backup under load")
-				assert.Contains(t, fmt.Sprint(restore.Warnings), warning)
-				continue
-			}
+			j.run("backups/"+b.ID+"/restore", `{"overwrite":true}`, api.JobSucceeded)
+			assert.True(t, b.Consistent, "backup %d", i)
 			assert.Zero(t, total(), "backup %d", i)
 			assert.Empty(t, b.Warnings, "backup %d", i)
 		}
@@ -695,7 +599,6 @@ func TestBackupSettingsAreValidated(t *testing.T) {
 		"--backup-interval needs --backup-to": {BackupInterval: time.Hour},
 		"--backup-users needs --backup-to":    {BackupUsers: true},
 		"needs --backup-interval":             {BackupTo: "./backups", BackupConsistent: true},
-		"--backup-max-pause: only consistent": {BackupTo: "./backups", BackupMaxPause: "1m"},
 		"--backup-to: ":                       {BackupTo: "backups"},
 		`--backup-keep "7"`:                   {BackupTo: "./backups", BackupKeep: []string{"7"}},
 		"not an age public key":               {BackupTo: "./backups", BackupEncryptTo: []string{"key"}},

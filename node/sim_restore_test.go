@@ -239,8 +239,6 @@ func TestRestoreInReadOnlyMode(t *testing.T) {
 		assert.Contains(t, j.call("n1", http.MethodPost, "kv/orders", restore, login...).Body, `"code":"read_only"`)
 		assert.Equal(t, "read_only", j.call("n1", http.MethodPut, "buckets/orders?ignore_read_only=true", linearizableSettings, login...).Code)
 		assert.Contains(t, j.call("n1", http.MethodPost, "kv/orders", `[{"restore":"new","values":[{"value":1}]}]`).Body, `"code":"read_only"`, "as an import sends it")
-		j.ok("n1", http.MethodPost, "cluster/write-pauses", "")
-		assert.Contains(t, j.call("n1", http.MethodPost, "kv/orders", restore).Body, `"code":"writes_paused"`, "during a pause")
 	})
 }
 

@@ -166,6 +166,11 @@ type txnRules struct {
 	readOnly atomic.Bool   // for manager
 }
 
+// notSweeper hides which node a manager is on, so that it never sweeps.
+type notSweeper struct{ request.Membership }
+
+func (notSweeper) Self() (nobody ring.NodeID) { return nobody }
+
 func withTxnRules(t *testing.T, test func(t *testing.T, r *txnRules)) {
 	withAPI(t, nil, func(t *testing.T, a *apiTest) {
 		r := &txnRules{apiTest: a}
@@ -178,7 +183,7 @@ func withTxnRules(t *testing.T, test func(t *testing.T, r *txnRules)) {
 		r.manager = txn.New(txn.Config{
 			Registers:  tappedRegisters{in.coordinator.TxnRegisters(), &r.coordinator},
 			Buckets:    in.buckets,
-			Membership: in.members,
+			Membership: notSweeper{in.members},
 			Now:        func() time.Time { return time.Now().Add(r.skew) },
 			Lag:        r.node(0).clock.Lag,
 			ReadOnlyReason: func() string {
@@ -189,6 +194,11 @@ func withTxnRules(t *testing.T, test func(t *testing.T, r *txnRules)) {
 			},
 		})
 		defer r.manager.Close()
+		ctx, stop := context.WithCancel(t.Context())
+		var recycler sync.WaitGroup
+		defer recycler.Wait()
+		defer stop()
+		recycler.Go(func() { r.manager.Run(ctx) })
 		test(t, r)
 	})
 }

@@ -99,22 +99,8 @@ func (in *instance) Region() string {
 // members for a newer one.
 func (in *instance) Formed() <-chan struct{} { return in.formed }
 
-// ReadOnlyReason says why this node refuses writes, or returns "" if it does not. A pause applies only
-// to linearizable buckets.
-func (in *instance) ReadOnlyReason() string {
-	if reason := ring.ReadOnlyReason(in.Layout()); reason != "" {
-		return reason
-	}
-	return in.PauseReason()
-}
-
-// PauseReason is like ReadOnlyReason, but disregards read-only mode.
-func (in *instance) PauseReason() string {
-	if in.pauses.IsPaused() {
-		return request.PauseReason
-	}
-	return ""
-}
+// ReadOnlyReason says why this node refuses writes, or returns "" if it does not.
+func (in *instance) ReadOnlyReason() string { return ring.ReadOnlyReason(in.Layout()) }
 
 // partitionCounts counts the partitions that each member replicates, with the default n.
 func partitionCounts(l *ring.Layout) map[ring.NodeID]int {

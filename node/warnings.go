@@ -150,7 +150,6 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningUnknownSetting:   0,
 		api.WarningVersionMismatch:  0,
 		api.WarningWriteBacklog:     0,
-		api.WarningWritesPaused:     0,
 	}
 	for _, warning := range in.warningsFrom([]health.Report{in.healthReport()}) {
 		counts[warning.Code]++
@@ -168,10 +167,6 @@ func (in *instance) warningsFrom(reports []health.Report) []api.Warning {
 	if reason := ring.ReadOnlyReason(in.Layout()); reason != "" {
 		message := "The cluster is read-only: " + strings.TrimSuffix(reason, ".") + ". To accept writes again, use DELETE /v1/cluster/read-only."
 		warnings = append(warnings, api.Warning{Code: api.WarningReadOnly, Nodes: []string{}, Message: message})
-	}
-	if in.pauses.IsPaused() {
-		const message = "Writes to linearizable buckets are paused for a consistent backup."
-		warnings = append(warnings, api.Warning{Code: api.WarningWritesPaused, Nodes: []string{}, Message: message})
 	}
 	if message := in.jobs.Status().Message; message != "" {
 		warnings = append(warnings, api.Warning{Code: api.WarningBackup, Nodes: []string{}, Message: message})

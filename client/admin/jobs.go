@@ -74,25 +74,27 @@ func CancelJob(ctx context.Context, c *client.Client, id string) (*api.Job, erro
 	return do[api.Job](ctx, c, request, nil)
 }
 
-const writePausesPath = "/v1/cluster/write-pauses"
-
-// PauseWrites makes every node refuse writes to linearizable buckets for api.WritePauseLease, or fails.
-func PauseWrites(ctx context.Context, c *client.Client) (*api.WritePause, error) {
-	request := client.Request{Method: http.MethodPost, Path: writePausesPath, Timed: true}
-	return do[api.WritePause](ctx, c, request, nil)
+// OpenTxnLog makes the cluster keep the writes of transactions, for api.TxnLogLease.
+func OpenTxnLog(ctx context.Context, c *client.Client) (*api.TxnLog, error) {
+	return do[api.TxnLog](ctx, c, client.Request{Method: http.MethodPost, Path: api.TxnLogsPath, Timed: true}, nil)
 }
 
-// RenewWritePause extends a pause. Success proves that it has held on every node since it began, and
-// api.CodeConflict that it has not.
-func RenewWritePause(ctx context.Context, c *client.Client, id string) error {
-	request := client.Request{Method: http.MethodPut, Path: writePausesPath + "/" + url.PathEscape(id), Timed: true}
-	_, err := do[api.WritePause](ctx, c, request, nil)
+// RenewTxnLog extends a log. Success proves that it has been open since it began, and api.CodeConflict that
+// it has not.
+func RenewTxnLog(ctx context.Context, c *client.Client, id string) error {
+	request := client.Request{Method: http.MethodPut, Path: api.TxnLogsPath + "/" + url.PathEscape(id), Timed: true}
+	_, err := do[api.TxnLog](ctx, c, request, nil)
 	return err
 }
 
-// EndWritePause ends a pause before it expires.
-func EndWritePause(ctx context.Context, c *client.Client, id string) error {
-	request := client.Request{Method: http.MethodDelete, Path: writePausesPath + "/" + url.PathEscape(id), Timed: true}
-	_, err := do[api.WritePause](ctx, c, request, nil)
+// CloseTxnLog ends a log before it expires.
+func CloseTxnLog(ctx context.Context, c *client.Client, id string) error {
+	request := client.Request{Method: http.MethodDelete, Path: api.TxnLogsPath + "/" + url.PathEscape(id), Timed: true}
+	_, err := do[api.TxnLog](ctx, c, request, nil)
 	return err
+}
+
+// ReadTxnLog returns one page of the transactions that the cluster has kept.
+func ReadTxnLog(ctx context.Context, c *client.Client, query url.Values) (*api.TxnLogPage, error) {
+	return do[api.TxnLogPage](ctx, c, client.Request{Path: api.TxnLogsPath, Query: query, Timed: true}, nil)
 }

@@ -24,9 +24,10 @@ const (
 	manifestTimeFormat = "2006-01-02T15-04-05Z"
 
 	// manifestFormat is the current version of the manifest. Later versions are treated as unreadable.
-	manifestFormat = 3
+	manifestFormat = 4
 
-	// bareManifestFormat has no envelope, and so no checksum. Format 2 has no sidecars and no removed lines.
+	// bareManifestFormat has no envelope, and so no checksum. Format 2 has no sidecars and no removed lines,
+	// and format 3 no redo ranges.
 	bareManifestFormat = 1
 )
 
@@ -81,7 +82,7 @@ type Backup struct {
 	// write.
 	MayMissWrites bool `json:"may_miss_writes,omitempty"`
 
-	// Consistent is set if no linearizable bucket was written while those were read.
+	// Consistent is set if the backup has all or nothing of each transaction.
 	Consistent bool `json:"consistent,omitempty"`
 
 	// MaySplitTransactions is set if Consistent is not, and the cluster uses transactions.
@@ -115,6 +116,10 @@ type Range struct {
 	Removed *File `json:"removed,omitempty"`
 
 	Index *Sidecar `json:"index,omitempty"` // see indexEntry; nil if the sectors of the keys are unknown
+
+	// Redo is set if the range holds what transactions have written during the backup. Its lines, which may be
+	// deletions, replace those of the same keys in all other ranges. Backup.Keys does not count them.
+	Redo bool `json:"redo,omitempty"`
 }
 
 // File refers to a data file, which contains the lines of a range, a delta, the users, or metadata.
@@ -154,7 +159,7 @@ func (b *Backup) Warnings() (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("the backup of %s may miss acknowledged writes: it was made with a weaker --consistency, or with --salvage", b.Name()))
 	}
 	if b.MaySplitTransactions {
-		warnings = append(warnings, fmt.Sprintf("the backup of %s may hold part of a transaction: it was not made as a consistent backup", b.Name()))
+		warnings = append(warnings, fmt.Sprintf("the backup of %s may hold part of a transaction: it was made by an earlier version, during an upgrade, or at a weaker level", b.Name()))
 	}
 	for _, name := range b.Dropped {
 		warnings = append(warnings, fmt.Sprintf("the backup of %s lacks bucket %s, which was dropped or recreated meanwhile", b.Name(), name))

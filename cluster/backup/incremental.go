@@ -129,8 +129,7 @@ type increment struct {
 // inheritedRange is a copy of a range of the previous backup.
 type inheritedRange struct {
 	Range
-	isLoaded bool   // whether its index and its bitmap have been read
-	removed  bitmap // the content of Range.Removed
+	removed bitmap // the content of Range.Removed
 
 	// These count its lines in the changed sectors.
 	changedKeys  int64
@@ -146,9 +145,8 @@ type linePosition struct {
 // If ok is true, the caller must add exactly the keys in the changed sectors, and all keys of the buckets
 // that the previous backup lacks or excludes. Otherwise it must add all keys.
 //
-// It must be called before the first key is added. It reads only the indexes that the given buckets
-// need, because their writes may be paused. Keys of other buckets must wait for InheritRest.
-func (w *Writer) Inherit(ctx context.Context, current *Digests, buckets []string) (changed []int, ok bool, err error) {
+// It must be called before the first key is added.
+func (w *Writer) Inherit(ctx context.Context, current *Digests) (changed []int, ok bool, err error) {
 	if reason := w.reasonNotToInherit(); reason != "" {
 		w.SetFullReason(reason)
 		return nil, false, nil
@@ -167,7 +165,7 @@ func (w *Writer) Inherit(ctx context.Context, current *Digests, buckets []string
 		return nil, false, w.fallBackToFull(errTooManyChanges)
 	}
 	inc := newIncrement(w.previous, changed)
-	err = w.loadIndexes(ctx, inc, func(r *Range) bool { return slices.ContainsFunc(buckets, r.spansBucket) })
+	err = w.loadIndexes(ctx, inc)
 	if err != nil {
 		return nil, false, w.fallBackToFull(err)
 	}
@@ -176,17 +174,6 @@ func (w *Writer) Inherit(ctx context.Context, current *Digests, buckets []string
 	w.backup.Increments = w.previous.Increments + 1
 	w.backup.RemovedBytes = w.previous.RemovedBytes
 	return changed, true, nil
-}
-
-// InheritRest reads the indexes that a successful Inherit has left out. It must be called before Close,
-// unless Inherit was given all buckets. If it returns a reason, the writer must be aborted, and a new one
-// must be given all keys.
-func (w *Writer) InheritRest(ctx context.Context) (fullReason string, err error) {
-	err = w.loadIndexes(ctx, w.increment, func(*Range) bool { return true })
-	if err != nil {
-		err = w.fallBackToFull(err)
-	}
-	return w.backup.FullReason, err
 }
 
 // SetFullReason records why this backup reads all keys. Inherit does so itself. The reason is stored
@@ -213,7 +200,7 @@ func (w *Writer) reasonNotToInherit() string {
 	switch {
 	case previous == nil:
 		return "there is no previous backup of this cluster to build on"
-	case previous.Digests == nil, slices.ContainsFunc(previous.Ranges, func(r Range) bool { return r.Index == nil }):
+	case previous.Digests == nil, slices.ContainsFunc(previous.Ranges, func(r Range) bool { return r.Index == nil && !r.Redo }):
 		return "the previous backup could not track changes"
 	case previous.Increments >= maxIncrements:
 		return "the limit of consecutive incremental backups was reached"
@@ -233,7 +220,9 @@ func (w *Writer) reasonNotToInherit() string {
 func newIncrement(previous *Backup, changed []int) *increment {
 	inc := &increment{pending: map[indexEntry]linePosition{}}
 	for _, r := range previous.Ranges {
-		inc.ranges = append(inc.ranges, &inheritedRange{Range: r})
+		if !r.Redo { // the sectors of its keys have changed, and are read again
+			inc.ranges = append(inc.ranges, &inheritedRange{Range: r})
+		}
 	}
 	for _, sector := range changed {
 		inc.sectors.add(sector)
@@ -241,11 +230,9 @@ func newIncrement(previous *Backup, changed []int) *increment {
 	return inc
 }
 
-// loadIndexes finds the lines of the changed sectors in the selected ranges that are not loaded yet. If
-// it succeeds, it counts their other lines as inherited.
-func (w *Writer) loadIndexes(ctx context.Context, inc *increment, selects func(*Range) bool) error {
-	ranges := slices.DeleteFunc(slices.Clone(inc.ranges), func(r *inheritedRange) bool { return r.isLoaded || !selects(&r.Range) })
-	err := ForEachParallel(ctx, concurrency, ranges, func(r *inheritedRange) error {
+// loadIndexes finds the lines of the changed sectors. If it succeeds, it counts the other lines as inherited.
+func (w *Writer) loadIndexes(ctx context.Context, inc *increment) error {
+	err := ForEachParallel(ctx, concurrency, inc.ranges, func(r *inheritedRange) error {
 		if len(inc.sectors) == 0 {
 			return nil
 		}
@@ -262,8 +249,7 @@ func (w *Writer) loadIndexes(ctx context.Context, inc *increment, selects func(*
 	if err != nil {
 		return err
 	}
-	for _, r := range ranges {
-		r.isLoaded = true
+	for _, r := range inc.ranges {
 		w.backup.InheritedKeys += r.Keys - r.changedKeys
 		w.Keys.Add(r.Keys - r.changedKeys)
 		w.Bytes.Add(r.Bytes - r.changedBytes)
@@ -299,9 +285,6 @@ func (inc *increment) keepLine(entry indexEntry) bool {
 // finishIncrement removes the lines that were not added again, and puts the inherited ranges into the
 // manifest.
 func (w *Writer) finishIncrement(ctx context.Context) error {
-	if slices.ContainsFunc(w.increment.ranges, func(r *inheritedRange) bool { return !r.isLoaded }) {
-		return errors.New("internal error: an inherited range was not checked for obsolete keys")
-	}
 	modified := map[*inheritedRange]bool{}
 	for entry, position := range w.increment.pending {
 		r := position.keyRange

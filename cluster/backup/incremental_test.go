@@ -39,7 +39,7 @@ func writeChanges(t *testing.T, keys *table, s store.Store, digests *Digests) (*
 	w, err := l.NewWriter(t.Context(), keys.recipients)
 	require.NoError(t, err)
 	w.rangeBits = keys.rangeBits
-	changed, inherits, err := w.Inherit(t.Context(), digests, []string{"b0", "b1", "b2"})
+	changed, inherits, err := w.Inherit(t.Context(), digests)
 	require.NoError(t, err)
 	for _, name := range slices.Sorted(maps.Keys(keys.values)) {
 		if inherits && !slices.Contains(changed, sectorOf(name)) {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/internal/budget"
@@ -24,6 +26,7 @@ type Reader struct {
 	codec  codec
 	backup *Backup
 	memory *budget.Pool
+	redo   redoKeys
 }
 
 // NewReader returns a reader for a backup. An encrypted backup requires identities. An unencrypted
@@ -42,7 +45,9 @@ func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error)
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{store: s, codec: codec, backup: b, memory: budget.NewPool("backup_memory", rangeMemory)}, nil
+	reader := &Reader{store: s, codec: codec, backup: b, memory: budget.NewPool("backup_memory", rangeMemory)}
+	reader.redo.loading = semaphore.NewWeighted(1)
+	return reader, nil
 }
 
 // RangesOfBucket returns the ranges that may contain keys of a bucket, or all ranges if bucket is
@@ -62,6 +67,12 @@ func (r *Reader) RangesOfBucket(bucket string) []*Range {
 // up to api.MaxBatch at a time. It waits while concurrent calls use too much memory, so process must not
 // read another range. A damaged or unreadable file gives a *FileError.
 func (r *Reader) ForEachBatch(ctx context.Context, keyRange *Range, process func([]api.Object) error) error {
+	if err := r.loadRedoKeys(ctx); err != nil {
+		return err
+	}
+	if err := r.redo.failures[keyRange]; err != nil {
+		return err
+	}
 	memory := r.memory.NewReservation(nil)
 	defer memory.Release()
 	lines, err := r.readCurrentLines(budget.WithReservation(ctx, memory), keyRange)
@@ -76,7 +87,9 @@ func (r *Reader) ForEachBatch(ctx context.Context, keyRange *Range, process func
 			}
 		}
 		clear(batch) // frees the text before the last batch is processed
-		objects = slices.DeleteFunc(objects, func(o api.Object) bool { return slices.Contains(r.backup.Dropped, o.Bucket) })
+		objects = slices.DeleteFunc(objects, func(o api.Object) bool {
+			return len(o.Values) == 0 || slices.Contains(r.backup.Dropped, o.Bucket)
+		})
 		if err := process(objects); err != nil {
 			return err
 		}
@@ -84,7 +97,7 @@ func (r *Reader) ForEachBatch(ctx context.Context, keyRange *Range, process func
 	return nil
 }
 
-// readCurrentLines returns the sorted lines of a range, without the removed ones.
+// readCurrentLines returns the sorted lines of a range, without those that were removed or replaced.
 func (r *Reader) readCurrentLines(ctx context.Context, keyRange *Range) ([][]byte, error) {
 	lines, err := r.codec.readRange(ctx, r.store, keyRange)
 	if err != nil {
@@ -96,7 +109,7 @@ func (r *Reader) readCurrentLines(ctx context.Context, keyRange *Range) ([][]byt
 	}
 	current := make([][]byte, 0, len(lines))
 	for number, line := range lines.sorted() {
-		if !removed.has(number) {
+		if !removed.has(number) && !r.redo.replaces(keyRange, line) {
 			current = append(current, line)
 		}
 	}

@@ -58,8 +58,9 @@ type Writer struct {
 	rangeBits  int    // the constant of that name, except in tests
 	backup     Backup // the manifest; Close fills in its ranges
 
-	digests   *Digests   // nil unless SetDigests was called
-	increment *increment // nil unless Inherit has succeeded
+	digests   *Digests    // nil unless SetDigests was called
+	increment *increment  // nil unless Inherit has succeeded
+	redo      *redoBuffer // nil if it is empty
 
 	previous       *Backup               // the backup that this one builds on, or nil
 	previousRanges map[string]*Range     // reusable ranges of the previous backup, by Range.Bounds
@@ -246,6 +247,9 @@ func (w *Writer) OmitLastBucket(name string, keys, bytes int64) {
 	w.Keys.Store(keys)
 	w.Bytes.Store(bytes)
 }
+
+// HasOmitted reports whether OmitLastBucket was called for a bucket.
+func (w *Writer) HasOmitted(name string) bool { return slices.Contains(w.backup.Dropped, name) }
 
 // Add adds a key of the current bucket. It blocks while too many ranges are being uploaded, and may
 // return the error of an earlier upload.
@@ -454,6 +458,9 @@ func (w *Writer) appendNonce(compressed []byte) []byte {
 
 // Close completes the backup: it waits for all uploads, and then writes the manifest.
 func (w *Writer) Close(ctx context.Context) (*Backup, error) {
+	if err := w.flushRedo(ctx); err != nil {
+		return nil, err
+	}
 	if len(w.lines) > 0 {
 		if err := w.endAndUploadRange(ctx, 0); err != nil {
 			return nil, err

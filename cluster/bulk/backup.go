@@ -34,10 +34,8 @@ type BackupOptions struct {
 	Level      string            // consistency level of the reads; "" means CompleteLevel
 	Salvage    bool              // read linearizable buckets without a quorum
 
-	// Consistent pauses writes to linearizable buckets while their keys are read. It needs an admin, and
-	// excludes MayMissWrites.
+	// Consistent fails a backup that cannot keep transactions whole. It excludes MayMissWrites.
 	Consistent bool
-	MaxPause   time.Duration // of those writes; 0 means api.DefaultMaxPause
 
 	KeepUntil time.Time // unless zero, protects the backup from retention and deletion
 	Force     bool      // take the location over from another cluster, and give up its lost backups
@@ -124,7 +122,6 @@ type Backup struct {
 // NewBackup prepares a backup.
 func (e Engine) NewBackup(location store.Store, options BackupOptions) *Backup {
 	options.Level = cmp.Or(options.Level, CompleteLevel)
-	options.MaxPause = cmp.Or(options.MaxPause, api.DefaultMaxPause)
 	return &Backup{engine: e, store: location, options: options}
 }
 
@@ -359,16 +356,7 @@ func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 // writeKeysAndManifest adds all keys to the writer, and completes the backup.
 func (b *Backup) writeKeysAndManifest(ctx context.Context, listing *api.Buckets) (*backup.Backup, error) {
 	defer b.writer.Abort()
-	ctx, abort := context.WithCancelCause(ctx) // uploads use it, and outlast a pause
-	defer abort(nil)
-
-	var err error
-	if b.options.Consistent {
-		err = b.writeBucketsConsistently(ctx, abort, listing)
-	} else {
-		err = b.writeBucketsOnline(ctx, listing)
-	}
-	if err != nil {
+	if err := b.writeAllBuckets(ctx, listing); err != nil {
 		return nil, err
 	}
 	return b.writer.Close(ctx)
@@ -391,12 +379,6 @@ func (b *Backup) errorWithAdvice(err error) error {
 	terms := b.engine.Terms
 	next := terms.Repeat + " again; older backups are intact"
 	switch {
-	case errors.Is(err, errPauseFailed) && isForbidden(err):
-		next = "a consistent backup needs an admin: " + terms.GrantAdmin
-	case errors.Is(err, errPauseFailed):
-		next = terms.Repeat + " again when all nodes are up, or make an ordinary backup; older backups are intact"
-	case errors.Is(err, errPauseTooLong):
-		next = "allow a longer pause with " + terms.MaxPause + ", or make an ordinary backup, after which the next may have less to read; older backups are intact"
 	case errors.Is(err, errNeedsAdmin):
 		next = AdviceOf(err)
 	case errors.Is(err, errBucketsUnavailable):

@@ -100,8 +100,8 @@ func includedBuckets(all map[string]api.Bucket) map[string]api.Bucket {
 	return included
 }
 
-// bucketsToRead returns the sorted names of the buckets whose keys are backed up. Ordinary backups also
-// read the linearizable ones first, so that they have the same ranges as consistent ones.
+// bucketsToRead returns the sorted names of the buckets whose keys are backed up. The linearizable ones
+// are read first, because the cluster keeps a log of its transactions meanwhile.
 func (b *Backup) bucketsToRead(listing *api.Buckets) (linearizable, others []string) {
 	all := map[string]api.Bucket{}
 	if listing.Partial && b.previous != nil {
@@ -118,12 +118,50 @@ func (b *Backup) bucketsToRead(listing *api.Buckets) (linearizable, others []str
 	return linearizable, others
 }
 
-// writeBucketsOnline adds all buckets to the writer while clients keep writing.
-func (b *Backup) writeBucketsOnline(ctx context.Context, listing *api.Buckets) error {
-	if err := b.writeBucketsWithoutPause(ctx, listing); err != nil {
+// writeAllBuckets adds all buckets to the writer while clients keep writing.
+func (b *Backup) writeAllBuckets(ctx context.Context, listing *api.Buckets) error {
+	log, err := b.openRedoLog(ctx, listing)
+	if err != nil {
 		return err
 	}
-	// This comes last, because the cluster's first transaction may have run during the backup.
+	if log != nil {
+		defer log.close()
+		// A bucket that was created before the log began could have keys that neither of them has.
+		listing, err = b.listBucketsWithRetries(ctx)
+		if err != nil {
+			return err
+		}
+	}
+
+	linearizable, others := b.bucketsToRead(listing)
+	plan, err := b.planReads(ctx, listing)
+	if err != nil {
+		return err
+	}
+	if err := b.writeBuckets(ctx, plan, linearizable); err != nil {
+		return err
+	}
+	if log != nil {
+		if err := log.finish(ctx, plan); err != nil {
+			return err
+		}
+	}
+	if err := b.writeBuckets(ctx, plan, others); err != nil {
+		return err
+	}
+	if err := b.recordDigests(ctx, plan); err != nil {
+		return err
+	}
+	return b.recordWholeness(ctx, log != nil || len(linearizable) == 0)
+}
+
+// recordWholeness records whether the backup may hold part of a transaction. It comes last, because the
+// cluster's first transaction may have run during the backup.
+func (b *Backup) recordWholeness(ctx context.Context, isKnownWhole bool) error {
+	if isKnownWhole && !b.options.MayMissWrites() {
+		b.writer.MarkConsistent()
+		return nil
+	}
 	return retry(ctx, maxAttempts, func() error {
 		cluster, err := admin.RecordBackupTime(ctx, b.engine.Client, nil)
 		if err == nil && cluster.UsesTransactions {
@@ -131,54 +169,6 @@ func (b *Backup) writeBucketsOnline(ctx context.Context, listing *api.Buckets) e
 		}
 		return err
 	})
-}
-
-func (b *Backup) writeBucketsWithoutPause(ctx context.Context, listing *api.Buckets) error {
-	names := slices.Concat(b.bucketsToRead(listing))
-	plan, err := b.planReads(ctx, listing, names)
-	if err != nil {
-		return err
-	}
-	if err := b.writeBuckets(ctx, plan, names); err != nil {
-		return err
-	}
-	return b.recordDigests(ctx, plan)
-}
-
-// writeBucketsConsistently adds the linearizable buckets while their writes are paused, and then the
-// others, which have no transactions. abort must end ctx.
-func (b *Backup) writeBucketsConsistently(ctx context.Context, abort context.CancelCauseFunc, listing *api.Buckets) error {
-	b.writer.MarkConsistent()
-	linearizable, others := b.bucketsToRead(listing)
-	if len(linearizable) == 0 {
-		return b.writeBucketsWithoutPause(ctx, listing)
-	}
-
-	var plan *readPlan
-	err := b.engine.whileWritesPaused(ctx, abort, b.options.MaxPause, func() error {
-		// A list or digests from before the pause could miss one part of a transaction.
-		listing, err := b.listBucketsWithRetries(ctx)
-		if err != nil {
-			return err
-		}
-		linearizable, others = b.bucketsToRead(listing)
-		plan, err = b.planReads(ctx, listing, linearizable)
-		if err != nil {
-			return err
-		}
-		return b.writeBuckets(ctx, plan, linearizable)
-	})
-	if err != nil {
-		return err
-	}
-
-	if err := b.inheritRest(ctx, plan); err != nil {
-		return err
-	}
-	if err := b.writeBuckets(ctx, plan, others); err != nil {
-		return err
-	}
-	return b.recordDigests(ctx, plan)
 }
 
 // writeBuckets adds buckets to the writer, except for those that a drop keeps it from reading to their end.
@@ -225,8 +215,8 @@ func (b *Backup) writeBucket(ctx context.Context, retries retrier, plan *readPla
 		return err
 	}
 	settings.Backup = nil // the keys are read, even if the bucket was excluded since it was listed
-	if b.options.Consistent && isLinearizable(settings) && !isLinearizable(plan.listed[name]) {
-		return errRecreated // its writes are not paused now
+	if listed, isListed := plan.listed[name]; isListed && isLinearizable(settings) && !isLinearizable(listed) {
+		return errRecreated // the redo log does not cover this time
 	}
 	if saved, isInherited := plan.inherited[name]; isInherited && wasRecreated(settings, saved) {
 		return b.startOver(bucketsChangedReason)

@@ -23,8 +23,8 @@ const (
 
 var errNoDigests = errors.New("a replica is rebuilding its Merkle trees, or has outdated bucket settings")
 
-// errInheritedOutdated makes an incremental backup start again as a full one; see startOver.
-var errInheritedOutdated = errors.New("the keys of the previous backup cannot be inherited")
+// errInheritedOutdated makes a backup start again, once, as a full one; see startOver.
+var errInheritedOutdated = errors.New("buckets were created, dropped or reconfigured while they were being read")
 
 // bucketsChangedReason is a reason to start over. The backup would otherwise save a dropped bucket without
 // its changed keys, or mixed with the keys of a new bucket of that name.
@@ -60,11 +60,13 @@ type readPlan struct {
 	// Of the inherited buckets, only the changed sectors are read. It is empty if all keys are read.
 	inherited map[string]api.Bucket
 	changed   []int // ascending
+
+	hasPartialBucket bool // the next backup must not inherit its keys; see includeRedoBucket
 }
 
 // planReads compares the cluster with the previous backup, and has the writer inherit what is unchanged.
-// Buckets that are not in first may be read only after inheritRest. Excluded buckets are added at once.
-func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, first []string) (*readPlan, error) {
+// Excluded buckets are added at once.
+func (b *Backup) planReads(ctx context.Context, listing *api.Buckets) (*readPlan, error) {
 	for name, settings := range listing.Buckets {
 		if !settings.IsBackedUp() {
 			b.writer.BeginBucket(name, settings)
@@ -95,24 +97,12 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, first []st
 		return plan, nil
 	}
 
-	changed, ok, err := b.writer.Inherit(ctx, &plan.before.Digests, first)
+	changed, ok, err := b.writer.Inherit(ctx, &plan.before.Digests)
 	if ok {
 		plan.inherited = includedBuckets(b.previous.Buckets)
 		plan.changed = changed
 	}
 	return plan, err
-}
-
-// inheritRest prepares the writer for the buckets that planReads was not given.
-func (b *Backup) inheritRest(ctx context.Context, plan *readPlan) error {
-	if len(plan.inherited) == 0 {
-		return nil
-	}
-	fullReason, err := b.writer.InheritRest(ctx)
-	if fullReason != "" {
-		return b.startOver(fullReason)
-	}
-	return err
 }
 
 // startOver returns the error that makes Run begin again, and read all keys.
@@ -225,7 +215,7 @@ func (b *Backup) recordDigests(ctx context.Context, plan *readPlan) error {
 	if !isSameEpoch && len(plan.inherited) > 0 {
 		return b.startOver(bucketsChangedReason)
 	}
-	if !isSameEpoch || after.replicas != before.replicas {
+	if !isSameEpoch || after.replicas != before.replicas || plan.hasPartialBucket {
 		return nil
 	}
 	for sector := range api.Sectors {

@@ -33,10 +33,10 @@
 //	key_set.go          finds the duplicate keys of an import
 //	checkpoint.go       where an import resumes
 //	backup_users.go     backs up users
+//	backup_redo.go      completes the transactions that run during a backup
 //	users.go            restores users
 //	restore_select.go   selects the keys of a narrow restore
 //	adopt_settings.go   gives an existing bucket the settings that it lacks
-//	pause.go            keeps writes paused for a consistent backup
 //	key_writer.go       writes the keys that a bucket is missing
 //	target_reader.go    reads their current values, with bounded memory
 //	write_stats.go      counts what keyWriter did

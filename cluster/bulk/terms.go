@@ -22,7 +22,6 @@ type Terms struct {
 	// Options of backups and restores.
 	WeakerBackup string // followed by flags that only the CLI has
 	Force        string // deletes or keeps a backup in the location of another cluster
-	MaxPause     string
 	EncryptTo    string
 	Identity     string
 	SelectBackup string // followed by the name of a backup, or by nothing
@@ -64,7 +63,6 @@ var APITerms = Terms{
 	GrantAdmin:    "PUT /v1/users/NAME",
 	SalvageBucket: "GET /v1/export/BUCKET?salvage=true",
 	ExcludeBucket: `PATCH /v1/buckets/BUCKET {"backup":false}`,
-	MaxPause:      `"max_pause" (for the schedule: --backup-max-pause, RONDO_BACKUP_MAX_PAUSE)`,
 	WeakerBackup:  `export the buckets with GET /v1/export/BUCKET?consistency=local, or run "rondo backup"`,
 	EncryptTo:     "--backup-encrypt-to (RONDO_BACKUP_ENCRYPT_TO)",
 	Identity:      "the node's setting --backup-identity-file (RONDO_BACKUP_IDENTITY_FILE)",

@@ -93,22 +93,17 @@ func TestFirstBackupIsDueAfterTheFoundingPeriod(t *testing.T) {
 	assert.True(t, isDue(noon.AddDate(1, 0, 0)), "the founder's clock was wrong")
 }
 
-func TestScheduleRestsAfterLongBackups(t *testing.T) {
+func TestScheduleRestsOnlyAfterFailures(t *testing.T) {
 	for name, c := range map[string]struct {
-		consistent bool
-		takes      time.Duration
-		ends       api.JobState
-		rest       time.Duration
+		takes time.Duration
+		ends  api.JobState
+		rest  time.Duration
 	}{
-		"ordinary":                 {false, 70 * time.Minute, api.JobSucceeded, 0},
-		"failed":                   {false, 20 * time.Minute, api.JobFailed, retryDelay},
-		"consistent":               {true, 70 * time.Minute, api.JobSucceeded, 30 * time.Minute},
-		"consistent and failed":    {true, time.Minute, api.JobFailed, retryDelay},
-		"consistent and cancelled": {true, 70 * time.Minute, api.JobCancelled, 30 * time.Minute},
+		"long":   {70 * time.Minute, api.JobSucceeded, 0},
+		"failed": {20 * time.Minute, api.JobFailed, retryDelay},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			job := &record{Job: api.Job{ID: "1", Kind: api.JobBackup, State: api.JobRunning, Scheduled: true, Started: time.Now()}}
-			job.BackupRequest.Consistent = c.consistent
 			s := &state{Jobs: []*record{job}}
 			runner := schedule{interval: time.Hour}
 			runner.observe(s)

@@ -43,8 +43,7 @@ type Settings struct {
 	Store        store.Store      // nil if the node has no location; it then runs no jobs
 	Interval     time.Duration    // of scheduled backups; not positive if there are none
 	Offset       time.Duration    // of the schedule from midnight UTC; see ParseOffset
-	Consistent   bool             // whether scheduled backups pause writes
-	MaxPause     string           // for those, as in api.BackupRequest
+	Consistent   bool             // for scheduled backups, as in api.BackupRequest
 	Keep         backup.Retention // nil keeps all backups
 	Users        bool             // see bulk.BackupOptions
 	Recipients   backup.Recipients
@@ -59,8 +58,6 @@ type Node interface {
 	Layout() *ring.Layout
 	// Ready reports whether the node serves requests, and is not shutting down.
 	Ready() (ready bool, reason string)
-	// PauseReason returns "" unless a consistent backup has paused writes.
-	PauseReason() string
 }
 
 // Agreement changes the layout by consensus; see topology.Manager.
@@ -191,15 +188,10 @@ func (m *Manager) step(ctx context.Context) error {
 func (m *Manager) startScheduled(ctx context.Context) error {
 	job := m.newRecord(api.JobBackup, Caller{})
 	job.Scheduled = true
+	job.BackupRequest.Consistent = m.config.Consistent
 	return m.change(ctx, func(s *state) error {
 		if !m.schedule.isDue(s, job.Started) {
 			return errUnchanged // another node was first
-		}
-		job.BackupRequest = api.BackupRequest{}
-		// A retry is an ordinary backup. A consistent one would pause writes again, and would fail forever
-		// if it cannot read all keys within its limit. The next one can then be incremental.
-		if m.config.Consistent && !s.needsRetry() {
-			job.BackupRequest = api.BackupRequest{Consistent: true, MaxPause: m.config.MaxPause}
 		}
 		return s.add(job)
 	})

@@ -172,7 +172,7 @@ func (m *Manager) start(ctx context.Context, job *record) (api.Job, error) {
 		if earlier != nil {
 			return errUnchanged
 		}
-		if err := m.checkCanRun(job); err != nil {
+		if err := m.checkCanRun(); err != nil {
 			return err
 		}
 		if s.active() == nil {
@@ -193,13 +193,9 @@ func (m *Manager) start(ctx context.Context, job *record) (api.Job, error) {
 	return job.Job, nil
 }
 
-func (m *Manager) checkCanRun(job *record) error {
+func (m *Manager) checkCanRun() error {
 	if ready, reason := m.config.Node.Ready(); !ready {
 		return request.Reject(api.CodeNotReady, "%s", reason)
-	}
-	writes := job.Kind == api.JobRestore && !job.RestoreRequest.DryRun
-	if reason := m.config.Node.PauseReason(); writes && reason != "" {
-		return request.WritesDisabledError(reason)
 	}
 	return nil
 }

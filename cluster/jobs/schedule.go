@@ -54,8 +54,8 @@ type schedule struct {
 	wasActive bool      // whether that job was running at the last observation
 	endSeen   time.Time // when it was first seen to have ended
 
-	// gapFrom starts the minimum distance to the next backup. It is when that job appeared or, if it
-	// paused writes, when it ended. It is zero if this node has seen neither.
+	// gapFrom starts the minimum distance to the next backup. It is when that job appeared, or zero if this
+	// node has not seen that.
 	gapFrom time.Time
 }
 
@@ -69,19 +69,6 @@ func (s *state) needsRetry() bool {
 	return last != nil && last.Scheduled && last.State != api.JobSucceeded
 }
 
-// consistencyProblem says whether the last backup is the retry of a consistent one, or returns "". Such
-// retries must not hide that the schedule makes no consistent backups.
-func (s *state) consistencyProblem(last *record) string {
-	if !last.Scheduled || last.BackupRequest.Consistent {
-		return ""
-	}
-	before := s.newest(func(job *record) bool { return job.Scheduled && job.State.IsFinal() && job != last })
-	if before == nil || !before.BackupRequest.Consistent || before.State != api.JobFailed {
-		return ""
-	}
-	return fmt.Sprintf("The last backup is an ordinary one, because the scheduled consistent backup failed: %s.", before.Error)
-}
-
 // observe notes when scheduled jobs start and end.
 func (c *schedule) observe(s *state) {
 	isFirst := !c.observed
@@ -93,9 +80,6 @@ func (c *schedule) observe(s *state) {
 	isNew := last.ID != c.lastID
 	if isNew && !isFirst {
 		c.gapFrom = time.Now()
-	}
-	if c.wasActive && last.BackupRequest.Consistent {
-		c.gapFrom = time.Now() // or backups that outlast the interval would pause writes forever
 	}
 	if isNew || c.wasActive { // the runner observes nothing between the start and the end
 		c.endSeen = time.Now()

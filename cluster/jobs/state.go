@@ -179,7 +179,7 @@ func (s *state) backupProblem() string {
 		return ""
 	}
 	if last.State == api.JobSucceeded {
-		return s.consistencyProblem(last)
+		return ""
 	}
 	return fmt.Sprintf("The last backup job failed: %s.", last.Error)
 }

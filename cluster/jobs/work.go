@@ -45,21 +45,12 @@ func (r *runner) backUp(ctx context.Context, engine bulk.Engine) result {
 		}
 	}
 
-	maxPause, err := options.PauseLimit()
-	if err != nil {
-		return result{err: err}
-	}
-	if r.job.Scheduled && m.config.Consistent && !options.Consistent {
-		r.warn("this is an ordinary backup, because the scheduled one before it failed")
-	}
-
 	engine.MinScrubBytes = m.config.MinScrubBytes
 	operation := engine.NewBackup(m.location, bulk.BackupOptions{
 		Keep:          m.config.Keep,
 		Recipients:    m.config.Recipients,
 		Users:         m.config.Users,
 		Consistent:    options.Consistent,
-		MaxPause:      maxPause,
 		KeepUntil:     keepUntil,
 		Force:         options.Force,
 		MayPrune:      r.mayPrune,

@@ -36,9 +36,7 @@ type Node interface {
 	// Layout returns the ring, or nil while none is known. Every request calls it.
 	Layout() *ring.Layout
 
-	// ReadOnlyReason says why the node refuses writes: an operator has made the cluster read-only, or
-	// a backup has paused those to linearizable buckets. It returns "" if all writes are allowed. Every
-	// write calls it.
+	// ReadOnlyReason says why an operator has made the cluster read-only, or returns "". Every write calls it.
 	ReadOnlyReason() string
 
 	// Formed is closed once the ring is known and the node has asked its members for a newer one.

@@ -176,19 +176,6 @@ func TestReadOnlyCluster(t *testing.T) {
 	c.want("GetItem", keyA, `{}`)
 }
 
-func TestPausedWritesAreThrottled(t *testing.T) {
-	c := newTable(t, simpleTable)
-	pause := decode[api.WritePause](t, c.nativeOK(http.MethodPost, "/v1/cluster/write-pauses", ""))
-	defer c.nativeOK(http.MethodDelete, "/v1/cluster/write-pauses/"+pause.ID, "")
-	for operation, fields := range map[string]string{
-		"UpdateItem":         keyA,
-		"BatchWriteItem":     `"RequestItems":{"$T":[{"DeleteRequest":{` + keyA + `}}]}`,
-		"TransactWriteItems": `"TransactItems":[{"Delete":{"TableName":"$T",` + keyA + `}}]`,
-	} {
-		c.fails(operation, fields, "ThrottlingException", "consistent backup")
-	}
-}
-
 func TestPrefixGrants(t *testing.T) {
 	admin := newTable(t, tableWith(attributes("pk:S", "sk:S", "g:S"), keySchema("pk", "sk"),
 		`"LocalSecondaryIndexes":[`+index("local", "ALL", "pk", "g")+`]`, `"GlobalSecondaryIndexes":[`+index("global", "ALL", "g")+`]`))

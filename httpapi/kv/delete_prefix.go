@@ -83,7 +83,7 @@ func (h *Handlers) prepareDeletePrefix(c *call.Call, query DeletePrefixQuery) er
 	if err := parseBucket(c, call.KVPrefix); err != nil {
 		return err
 	}
-	if err := h.checkWritable(c.Bucket); err != nil {
+	if err := CheckWritable(h.config.Node); err != nil {
 		return err
 	}
 	if err := rejectKeyHeaders(c.Request.Header, call.SingleKeyOnly); err != nil {
@@ -103,7 +103,7 @@ func (h *Handlers) deletePage(ctx context.Context, c *call.Call, cursor string) 
 	if err := ctx.Err(); err != nil {
 		return 0, "", err
 	}
-	if err := h.checkWritable(c.Bucket); err != nil {
+	if err := CheckWritable(h.config.Node); err != nil {
 		return 0, "", err
 	}
 	_, settings := h.config.Buckets.Resolve(c.Bucket)
@@ -127,7 +127,7 @@ func (h *Handlers) deletePage(ctx context.Context, c *call.Call, cursor string) 
 			return len(page.Keys) - len(remaining), "", err
 		}
 	}
-	return len(page.Keys), page.Cursor, h.checkStillWritable(c.Bucket)
+	return len(page.Keys), page.Cursor, CheckStillWritable(h.config.Node)
 }
 
 // listPageToDelete lists the page at cursor. Once the response has started, it retries failures.

@@ -39,6 +39,7 @@ type Coordinator interface {
 // Transactions executes transactions; see txn.Manager. Its errors are of type *request.Error.
 type Transactions interface {
 	Transact(ctx context.Context, transaction txn.Request) (txn.Result, error)
+	ReadLog(ctx context.Context, cursor string, memory *budget.Share) (txn.LogPage, error)
 }
 
 // Buckets is the registry of bucket settings. Its errors are of type *request.Error.
@@ -55,9 +56,6 @@ type Buckets interface {
 // Node is what the handlers need from the local node. It must be safe for concurrent use.
 type Node interface {
 	call.Node
-
-	// PauseReason is like ReadOnlyReason, but disregards read-only mode.
-	PauseReason() string
 
 	// Buckets returns the sorted names of up to limit buckets in which this node has, or had, keys.
 	Buckets(limit int) ([]string, error)

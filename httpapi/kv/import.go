@@ -75,7 +75,7 @@ func (h *Handlers) Import(c *call.Call, query ImportQuery) error {
 	if err := parseBucket(c, call.ImportPrefix); err != nil {
 		return err
 	}
-	if err := h.checkWritable(c.Bucket); err != nil {
+	if err := CheckWritable(h.config.Node); err != nil {
 		return err
 	}
 	if err := h.openBucket(c, query.levels); err != nil {

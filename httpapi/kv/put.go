@@ -106,7 +106,7 @@ func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery) (quorum.WriteOpti
 	if err := h.parseKeyAndOpenBucket(c, call.KVPrefix, query.levels); err != nil {
 		return options, err
 	}
-	if err := h.checkWritable(c.Bucket); err != nil {
+	if err := CheckWritable(h.config.Node); err != nil {
 		return options, err
 	}
 	err := setWriteConditions(c, query, &options)
@@ -116,7 +116,7 @@ func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery) (quorum.WriteOpti
 // writeAndRespond passes a write to the coordinator, and sends the response.
 func (h *Handlers) writeAndRespond(c *call.Call, query *KeyQuery, value request.Value, options quorum.WriteOptions) error {
 	// The cluster may have become read-only while the body was arriving.
-	if err := h.checkWritable(c.Bucket); err != nil {
+	if err := CheckWritable(h.config.Node); err != nil {
 		return err
 	}
 	table, err := h.tableOf(c)
@@ -133,7 +133,7 @@ func (h *Handlers) writeAndRespond(c *call.Call, query *KeyQuery, value request.
 	c.LogDetails.ReplicasAsked = time.Now()
 	result, err := h.config.Coordinator.Put(ctx, ring.NewKey(c.BucketID, c.Key), value, options)
 	if err == nil {
-		err = h.checkStillWritable(c.Bucket)
+		err = CheckStillWritable(h.config.Node)
 	}
 	if err != nil {
 		c.Body = nil // a slow replica may still be reading the buffer, so it must not be reused

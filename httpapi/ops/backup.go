@@ -144,31 +144,25 @@ func (s *Service) BackupSecret(ctx context.Context, _ AuditedInput) (api.BackupS
 	return api.BackupSecret{Secret: hex.EncodeToString(secret)}, nil
 }
 
-// WritePauses pauses the writes of all nodes; see pause.Service.
-type WritePauses interface {
-	IsPaused() bool
-	Begin(ctx context.Context) (id string, err error)
-	Renew(ctx context.Context, id string) error
-	End(ctx context.Context, id string) error
+// TxnLogs keeps the commit records of transactions for backups; see txn.Manager.
+type TxnLogs interface {
+	BeginHold(ctx context.Context) (id string, err error)
+	RenewHold(ctx context.Context, id string) error
+	EndHold(ctx context.Context, id string) error
 }
 
-// PauseWritesInput is the input of Service.PauseWrites, which has no options.
-type PauseWritesInput struct{}
-
-func (*PauseWritesInput) readRequest(c *call.Call) error { return c.RequireNoBody() }
-
-// PauseWrites begins a write pause.
-func (s *Service) PauseWrites(ctx context.Context, _ PauseWritesInput) (api.WritePause, error) {
-	id, err := s.config.Node.WritePauses().Begin(ctx)
-	return api.WritePause{ID: id}, err
+// OpenTxnLog starts to keep the writes of transactions.
+func (s *Service) OpenTxnLog(ctx context.Context, _ AuditedInput) (api.TxnLog, error) {
+	id, err := s.config.Node.TxnLogs().BeginHold(ctx)
+	return api.TxnLog{ID: id}, err
 }
 
-// RenewWritePause extends a pause, and fails unless it has held on every node.
-func (s *Service) RenewWritePause(ctx context.Context, in IDInput) (api.WritePause, error) {
-	return api.WritePause{ID: in.id}, s.config.Node.WritePauses().Renew(ctx, in.id)
+// RenewTxnLog extends a log, and fails unless it is still open.
+func (s *Service) RenewTxnLog(ctx context.Context, in IDInput) (api.TxnLog, error) {
+	return api.TxnLog{ID: in.id}, s.config.Node.TxnLogs().RenewHold(ctx, in.id)
 }
 
-// EndWritePause ends a pause.
-func (s *Service) EndWritePause(ctx context.Context, in IDInput) (api.WritePause, error) {
-	return api.WritePause{ID: in.id}, s.config.Node.WritePauses().End(ctx, in.id)
+// CloseTxnLog ends a log.
+func (s *Service) CloseTxnLog(ctx context.Context, in IDInput) (api.TxnLog, error) {
+	return api.TxnLog{ID: in.id}, s.config.Node.TxnLogs().EndHold(ctx, in.id)
 }

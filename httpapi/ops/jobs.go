@@ -84,13 +84,10 @@ func ParseStartJobQuery(c *call.Call) JobQuery {
 
 // StartBackup starts a backup job.
 func (s *Service) StartBackup(c *call.Call, query JobQuery) error {
-	const usage = `send no body, or options such as {"consistent":true}; the location comes from --backup-to (RONDO_BACKUP_TO)`
+	const usage = `send no body, or options such as {"keep_until":"2037-12-31"}; the location comes from --backup-to (RONDO_BACKUP_TO)`
 	var options api.BackupRequest
 	if err := readOptionalJSON(c, &options, usage); err != nil {
 		return err
-	}
-	if _, err := options.PauseLimit(); err != nil {
-		return problem.Invalid("max_pause: %v", err)
 	}
 	if options.KeepUntil != "" {
 		until, err := api.ParseKeepUntil(options.KeepUntil, c.Now())
@@ -321,7 +318,7 @@ func (in *IDInput) readRequest(c *call.Call) error {
 	return c.RequireNoBody()
 }
 
-// IDFromPath returns the ID of the job, backup or pause in a request's path, or "" if it has none.
+// IDFromPath returns the ID of the job, backup or log in a request's path, or "" if it has none.
 func IDFromPath(r *http.Request) string { return decodedPathValue(r, "id") }
 
 // CancelJob asks a job to stop.

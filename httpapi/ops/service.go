@@ -36,10 +36,10 @@ type Node interface {
 	// node has it. Errors are of type *request.Error.
 	AcceptLoss(loss string) error
 
-	// Jobs, Lineage and WritePauses return the services behind the routes for backups.
+	// Jobs, Lineage and TxnLogs return the services behind the routes for backups.
 	Lineage() Lineage
 	Jobs() Jobs
-	WritePauses() WritePauses
+	TxnLogs() TxnLogs
 
 	// UsesTransactions reports whether a transaction has ever run in the cluster.
 	UsesTransactions() bool

@@ -38,7 +38,7 @@ type Error struct {
 	// With api.CodePreconditionFailed it is the current revision, or nil if the key does not exist.
 	Context *vclock.Context
 
-	// RetryAfter is how long the client should wait after api.CodeOverloaded or api.CodeWritesPaused.
+	// RetryAfter is how long the client should wait after api.CodeOverloaded.
 	RetryAfter time.Duration
 
 	// ValueSize is the size in bytes of a value that was too large to be locked, and otherwise 0.
@@ -110,18 +110,6 @@ func overloaded(cause string) *Error {
 		RetryAfter: time.Second,
 		Detail:     cause + ": send fewer concurrent requests, or use another node",
 	}
-}
-
-// PauseReason is why a node refuses writes during the pause of a consistent backup.
-const PauseReason = "writes to linearizable buckets are paused for a consistent backup: try again when it has read them"
-
-// WritesDisabledError returns the error for a write that is refused with PauseReason, which is temporary, or
-// with an operator's reason for read-only mode.
-func WritesDisabledError(reason string) *Error {
-	if reason == PauseReason {
-		return &Error{Code: api.CodeWritesPaused, Outcome: api.NotApplied, RetryAfter: time.Second, Detail: reason}
-	}
-	return Reject(api.CodeReadOnly, "%s", reason)
 }
 
 // ContentionError returns the error for an operation that has waited in vain for a locked key.

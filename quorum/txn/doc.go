@@ -36,4 +36,6 @@
 //	evaluate.go     computes the writes, and checks everything that can reject them
 //	slot.go         the content of a slot, and the reuse of slots
 //	recovery.go     completes and aborts the transactions of other nodes
+//	hold.go         keeps commit records for backups
+//	log.go          lists those records
 package txn

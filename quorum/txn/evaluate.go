@@ -177,7 +177,7 @@ func (t *transaction) checkWritable(revision uint64) *request.Error {
 
 func (m *Manager) checkReadOnlyMode() *request.Error {
 	if reason := m.config.ReadOnlyReason(); reason != "" {
-		return request.WritesDisabledError(reason)
+		return request.Reject(api.CodeReadOnly, "%s", reason)
 	}
 	return nil
 }

@@ -66,6 +66,9 @@ type Config struct {
 	// Lag returns how far the cluster time may be behind.
 	Lag func() time.Duration
 
+	// CheckProtocol is gossip.Membership.CheckProtocol.
+	CheckProtocol func(version int) error
+
 	// Logger may be nil, which discards all messages.
 	Logger *slog.Logger
 }
@@ -79,6 +82,7 @@ type Manager struct {
 	lockedBytes   *budget.Queue // see maxLockedBytes
 	startQueues   startQueues
 	freeSlots     freeSlots
+	usedSlots     chan register.TxnID // see recycle
 	hangUps       hangUps
 	commitLatency commitLatency
 
@@ -121,6 +125,7 @@ func New(config Config) *Manager {
 		registers:    config.Registers,
 		keysInFlight: budget.NewDividedLimit("txn_keys", maxKeysInFlight),
 		lockedBytes:  budget.NewQueue("txn_value_memory", maxLockedBytes),
+		usedSlots:    make(chan register.TxnID, maxUsedSlots),
 		startQueues:  startQueues{byKey: map[ring.Key][]*queuePlace{}},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())

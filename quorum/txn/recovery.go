@@ -26,6 +26,9 @@ const (
 
 	// maxConcurrentSweeps limits the slots that the sweeper works on at the same time.
 	maxConcurrentSweeps = 8
+
+	// maxSweptSlots limits the slots of one sweep, and so its memory. A long backup can leave more.
+	maxSweptSlots = 250_000
 )
 
 // ResolveLock releases a key if the attempt that holds it is decided. With abort, it first aborts an
@@ -89,19 +92,33 @@ func (m *Manager) releaseAll(ctx context.Context, keys []ring.Key, id register.T
 	return remaining
 }
 
-// Run sweeps until ctx ends: it completes the transactions in idle slots, and deletes those slots. Only one
-// node does that, but it is safe if several believe that they are this node.
+// sweepState is what one sweep leaves for the next.
+type sweepState struct {
+	slots map[register.TxnID]bool // those that it has listed
+
+	// blockers are the IDs of the holds that may need the records in slots. A hold that began later does not, so
+	// even overlapping backups cannot stop the sweeper.
+	blockers []string
+	holdAges holdAges
+}
+
+// Run recycles slots and sweeps until ctx ends: it completes the transactions in idle slots, and deletes those
+// slots. Only one node sweeps, but it is safe if several believe that they are this node.
 func (m *Manager) Run(ctx context.Context) {
-	var seen map[register.TxnID]bool
+	var recycler sync.WaitGroup
+	defer recycler.Wait()
+	recycler.Go(func() { m.recycleLoop(ctx) })
+
+	state := sweepState{holdAges: holdAges{}}
 	wasFailing := false
 	for pacing.Sleep(ctx, sweepInterval) == nil {
 		var err error
 		if m.isSweeper() {
-			seen, err = m.sweep(ctx, seen)
+			err = m.sweep(ctx, &state)
 		} else {
-			seen = nil
+			state = sweepState{holdAges: holdAges{}}
 		}
-		m.updateStats(func(s *Stats) { s.Slots = len(seen) })
+		m.updateStats(func(s *Stats) { s.Slots = len(state.slots) })
 
 		if err != nil && !wasFailing && ctx.Err() == nil {
 			m.config.Logger.Warn("cannot clean up after transactions; indexes and watchers may see interrupted ones late", "error", err)
@@ -122,10 +139,28 @@ func (m *Manager) isSweeper() bool {
 	return first >= 0 && owners[first] == members.Self()
 }
 
-// sweep deletes the slots that are unchanged since the previous sweep. It returns the slots that it has
-// seen, even after an error.
-func (m *Manager) sweep(ctx context.Context, previous map[register.TxnID]bool) (map[register.TxnID]bool, error) {
+// sweep deletes the slots that are unchanged since the previous sweep, unless a backup may still need them.
+func (m *Manager) sweep(ctx context.Context, state *sweepState) error {
+	if len(state.blockers) > 0 {
+		holds, err := m.liveHolds(ctx, state.holdAges)
+		isBlocked := slices.ContainsFunc(holds, func(id string) bool { return slices.Contains(state.blockers, id) })
+		if err != nil || isBlocked {
+			return err
+		}
+	}
+
+	previous := state.slots
 	seen, listErr := m.listSlots(ctx)
+	var holdsErr error
+	state.slots = seen
+	state.blockers = nil
+	if len(seen) > 0 {
+		state.blockers, holdsErr = m.liveHolds(ctx, state.holdAges)
+	}
+	if holdsErr != nil {
+		state.slots = nil
+	}
+
 	var deletions errgroup.Group
 	deletions.SetLimit(maxConcurrentSweeps)
 	for id := range seen {
@@ -133,7 +168,7 @@ func (m *Manager) sweep(ctx context.Context, previous map[register.TxnID]bool) (
 			deletions.Go(func() error { return m.deleteSlot(ctx, id) })
 		}
 	}
-	return seen, errors.Join(listErr, deletions.Wait())
+	return errors.Join(listErr, holdsErr, deletions.Wait())
 }
 
 // CountSlots returns the number of slots in the cluster.
@@ -142,13 +177,14 @@ func (m *Manager) CountSlots(ctx context.Context) (int, error) {
 	return len(slots), err
 }
 
-// listSlots returns all slots with their revisions. After an error, it returns those that it has found.
+// listSlots returns about maxSweptSlots slots at most, with their revisions. After an error, it returns
+// those that it has found.
 func (m *Manager) listSlots(ctx context.Context) (map[register.TxnID]bool, error) {
 	slots := map[register.TxnID]bool{}
 	var errs []error
 	for _, n := range m.config.Buckets.TxnReplicaCounts() {
 		options := quorum.ListOptions{Limit: api.MaxPageKeys, Values: true, MaxBytes: api.MaxTxnWriteBytes}
-		for {
+		for len(slots) < maxSweptSlots {
 			page, err := m.registers.ListSlots(ctx, bucket.TxnSlots(n), options)
 			if err != nil {
 				errs = append(errs, fmt.Errorf("list slots: %w", err))

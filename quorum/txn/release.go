@@ -43,7 +43,7 @@ func (t *transaction) releaseCommitted(ctx context.Context, id register.TxnID, c
 
 		remaining := slices.Concat(failedWrites, failedOthers)
 		if len(remaining) == 0 {
-			t.m.freeSlots.add(committed.next)
+			t.m.recycle(committed)
 		}
 		// If the client has left, indexes and watchers would otherwise wait for the sweeper.
 		backoff := pacing.Backoff{Initial: 50 * time.Millisecond, Max: time.Second}

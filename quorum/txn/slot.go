@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/bucket"
@@ -169,6 +170,55 @@ func (m *Manager) chooseNewSlot(n int) register.TxnID {
 	return chosen
 }
 
+const (
+	// recycleInterval is the shortest time between two reads of the holds, which many slots thus share.
+	recycleInterval = 20 * time.Millisecond
+
+	// maxUsedSlots limits the slots that wait for such a read. The sweeper deletes any others.
+	maxUsedSlots = 1024
+)
+
+// recycle offers a slot for reuse, once no backup needs its record. All its writes must have been released.
+func (m *Manager) recycle(decided *slot) {
+	if len(decided.writes) == 0 {
+		m.freeSlots.add(decided.next)
+		return
+	}
+	select {
+	case m.usedSlots <- decided.next:
+	default:
+	}
+}
+
+// recycleLoop frees the used slots until ctx ends. If there is a hold, or that is unknown, it leaves
+// them to the sweeper.
+func (m *Manager) recycleLoop(ctx context.Context) {
+	for {
+		var used []register.TxnID
+		select {
+		case id := <-m.usedSlots:
+			used = append(used, id)
+		case <-ctx.Done():
+			return
+		}
+		for range len(m.usedSlots) {
+			used = append(used, <-m.usedSlots)
+		}
+
+		readCtx, cancel := context.WithTimeout(ctx, maxSlotIdleTime/2)
+		holds, _, err := m.readHolds(readCtx)
+		cancel()
+		if err == nil && len(holds) == 0 {
+			for _, id := range used {
+				m.freeSlots.add(id)
+			}
+		}
+		if pacing.Sleep(ctx, recycleInterval) != nil {
+			return
+		}
+	}
+}
+
 // maxSlotIdleTime is how long a free slot is kept for reuse. An older one might be swept during the attempt,
 // which would abort it.
 const maxSlotIdleTime = sweepInterval / 2
@@ -185,7 +235,7 @@ type freeSlot struct {
 	freedAt time.Time
 }
 
-// add offers a slot for reuse. All writes of its record must have been released.
+// add offers a slot for reuse. Nobody may need its record any more.
 func (f *freeSlots) add(id register.TxnID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -133,7 +133,7 @@ backup:
   identitySecret: ""
   # In encrypted backups, also store users in a form that needs no cluster secret.
   users: false
-  # Pause writes to linearizable buckets while scheduled backups read them.
+  # Fail scheduled backups that cannot keep transactions whole, as during an upgrade.
   consistent: false
   # PersistentVolumeClaim to back up to, which all nodes mount (`ReadWriteMany`). Set either this or
   # `backup.s3.url`.

@@ -33,7 +33,7 @@ function createView() {
     listingProblem: null,
     listedAt: 0,
     listedAfterJob: null, // the ID of the last job that had ended by then
-    backupInputs: { consistent: false, force: false },
+    backupInputs: { force: false },
     restore: null, // { backup, inputs } while the form is open
     retention: null, // the same, for the form that keeps or deletes a backup
   }
@@ -174,7 +174,6 @@ function backupForm(view) {
     view,
     { class: 'card', onsubmit: () => startBackup(view) },
     h('h2', {}, 'New backup'),
-    checkbox(view.backupInputs, 'consistent', 'Pause writes to linearizable buckets, for whole transactions'),
     checkbox(view.backupInputs, 'force', 'Force it: take the location over, and accept missing data'),
     h('p', { class: 'actions' },
       h('button', { class: 'main', disabled: view.jobs.some(isActive) }, 'Back up now'),
@@ -184,19 +183,15 @@ function backupForm(view) {
 
 function startBackup(view) {
   return runChange(view, async () => {
-    const { consistent, force } = view.backupInputs
-    const risks = []
-    if (consistent) risks.push('Clients cannot write to linearizable buckets for up to 30 seconds.')
-    if (force) {
-      risks.push(
-        'If the location belongs to another cluster, that cluster can no longer back up there.',
-        'This becomes the latest backup, even if a restore is missing or incomplete.',
-        'If backups were lost, their remaining files may be removed.',
-      )
-    }
+    const { force } = view.backupInputs
+    const risks = [
+      'If the location belongs to another cluster, that cluster can no longer back up there.',
+      'This becomes the latest backup, even if a restore is missing or incomplete.',
+      'If backups were lost, their remaining files may be removed.',
+    ]
     const question = { question: 'Start this backup?', detail: risks.join(' '), action: 'Back up' }
-    if (risks.length > 0 && !(await confirmed(question))) return
-    showJob(view, await send('POST', '/v1/backups', { consistent, force }))
+    if (force && !(await confirmed(question))) return
+    showJob(view, await send('POST', '/v1/backups', { force }))
     view.backupInputs.force = false
   })
 }
@@ -251,7 +246,6 @@ function keptUntilDay(backup) {
 
 function notes(backup) {
   const tags = [
-    backup.consistent && 'Consistent',
     backup.encrypted && 'Encrypted',
     backup.users && 'With users',
     ...(backup.excluded_buckets ?? []).map((name) => `Excludes ${name}`),

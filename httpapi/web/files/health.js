@@ -41,7 +41,7 @@ export function healthBadge() {
 }
 
 export function isAboutBackups(warning) {
-  return ['backup', 'backup_location', 'writes_paused'].includes(warning.code)
+  return ['backup', 'backup_location'].includes(warning.code)
 }
 
 export function impairmentsOf(member) {

@@ -80,6 +80,7 @@ var rows = []row{
 	{"linearizable-get", "get", "registers", "GET /v1/kv/registers/$key", "", returnsValues},
 	{"linearizable-batch", "batch", "registers", "POST /v1/kv/registers", `[<{"get":"g/$i"}>]`, returnsValues},
 	{"linearizable-list", "list", "registers", "GET /v1/kv/registers?limit=1000&values=true", "", returnsValues},
+	{"txn-log", "readTxnLog", "registers", "GET /v1/cluster/txn-logs?values=true", "", needsAdmin},
 	{"txn-read", "transact", "registers", "POST /v1/txn", `[<{"bucket":"registers","get":"g/$i"}>]`, returnsValues},
 
 	{"GetItem", "GetItem", "items", "", `{"TableName":"items","Key":` + storedKey + `}`, returnsValues},
@@ -130,7 +131,7 @@ const carryNoValues = `
 	caCertificate whoAmI getTicket listUsers getUser addUser setUser removeUser newPassword
 	cluster clusterHealth ring cancelChange limitRing readOnly setReadOnly clearReadOnly safeToStop history events
 	recordBackup backupSecret sealUsers unsealUsers getLineage advanceLineage listBackups keepBackup deleteBackup
-	listJobs getJob cancelJob pauseWrites renewWritePause endWritePause
+	listJobs getJob cancelJob openTxnLog renewTxnLog closeTxnLog
 	hints pauseHints tombstones node acceptLoss
 	home console livez readyz metrics reference openapi problem profile
 	CreateTable UpdateTable DeleteTable UpdateTimeToLive TagResource UntagResource DescribeTable ListTables

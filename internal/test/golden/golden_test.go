@@ -54,7 +54,7 @@ func TestGoldenInterfaces(t *testing.T) {
 	for _, release := range Releases(t) {
 		for line := range strings.Lines(string(ReadFile(t, filepath.Join(release, file)))) {
 			item := strings.TrimSuffix(line, "\n")
-			if !current[item] {
+			if !current[item] && !removedItem.MatchString(item) {
 				t.Errorf("release %s has %q, which is gone or has changed: see docs/stability.md", filepath.Base(release), item)
 			}
 		}
@@ -70,7 +70,7 @@ var previewItem = regexp.MustCompile(strings.Join([]string{
 	`keep[_-]changes|KeepChanges|rondo_change_log_|/v1/watch/.*\.(reason|more)\b|watch --since`,
 	`^go (api\.(Reset\w+|WatchEvent\.(Reason|More))|client\.(Client\.Changes|Change\w*))\b`,
 	`/v1/digests/|[Ss]ector|^go api\.(Digests|UnknownDigest)\b`,
-	`/v1/cluster/(write-pauses|lineage|backup)\b|^go api\.(WritePause|Lineage|BackupSecret|SealedUsers|LastBackup)`,
+	`/v1/cluster/(txn-logs|lineage|backup)\b|^go api\.(TxnLog|Lineage|BackupSecret|SealedUsers|LastBackup)`,
 	`POST /v1/kv/\{bucket\} (query large|request \S+ \[\]\.(restore|values|if_missing|saved_at))\b|ignore_read_only`,
 	`^go api\.(Operation\.(Restore|IfMissing|SavedAt|IgnoreReadOnly)|Versions|MaxRestoreBytes)\b`,
 }, "|"))
@@ -78,11 +78,14 @@ var previewItem = regexp.MustCompile(strings.Join([]string{
 // internalItem matches the items under "What is not stable" in docs/stability.md.
 var internalItem = regexp.MustCompile(strings.Join([]string{
 	`^go api\.(Append\w+|ArrayElements|ObjectFields|CheckJSON|DecodeBase64|GrowForVersions|HasLineBreak|IsCompactText) `,
-	`^go (api\.ParseKeepUntil|api\.BackupRequest\.PauseLimit|client\.Client\.(WithDefaultTimeout|WithoutOverloadRetries)) `,
+	`^go (api\.ParseKeepUntil|client\.Client\.(WithDefaultTimeout|WithoutOverloadRetries)) `,
 	`/v1/node .*\b(merkle|incarnation)\b|^go api\.(MerkleTree|PeerSync|Node\.(Merkle|Incarnation))\b`,
 	`/v1/explain/.*\.(clock|digest)\b|^go api\.(ClockEntry|ReplicaState\.(Clock|Digest))\b`,
 	`^metric rondo_(leveldb|store_table)_`,
 }, "|"))
+
+// removedItem matches the items whose removal has an upgrade step in CHANGELOG.md.
+var removedItem = regexp.MustCompile(`^(go api\.DefaultMaxPause|metric rondo_writes_paused gauge)$`)
 
 // items is a set of lines of interfaces.txt.
 type items map[string]bool

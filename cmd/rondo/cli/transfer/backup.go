@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cluster/bulk"
@@ -22,7 +21,6 @@ type backupOptions struct {
 	bulk.BackupOptions
 	encryptTo []string // age public keys
 	keepUntil keepUntilFlag
-	maxPause  string
 }
 
 // validate rejects invalid values and combinations of flags.
@@ -41,7 +39,8 @@ the cluster is running. The keys can be restored to any cluster. The users are
 sealed with the cluster secret.
 
 A backup is not a point-in-time snapshot: it contains each key as it was at some
-time while the backup ran, and "rondo backup list" shows that interval.
+time while the backup ran, and "rondo backup list" shows that interval. It has
+all or nothing of each transaction, and pauses no writes.
 
 To exclude the keys of a bucket, run "rondo buckets set BUCKET --backup=false".
 
@@ -70,9 +69,9 @@ Without --encrypt-to, anyone who can read the files can read all keys.
 
 For S3 credentials, retention and encryption, see docs/operations/backup.md.`
 
-const consistentUsage = "pause writes to linearizable buckets while they are read, so that the backup holds no partial transaction; requires admin access"
+const consistentUsage = "fail if the backup cannot keep transactions whole, as during an upgrade"
 
-const maxPauseUsage = "with --consistent: resume writes and fail after this `TIME` (default: 30s)"
+const maxPauseUsage = "has no effect, because backups pause nothing for any `TIME`"
 
 const backupExamples = `  rondo backup /mnt/backup/rondo --keep 24h,7d,12w
   rondo backup s3://my-bucket/rondo`
@@ -103,7 +102,7 @@ func NewBackupCommand(s *shell.Session) *cobra.Command {
 	flags.BoolVar(&options.Users, "users", false, "with --encrypt-to, or without a cluster secret: also store password hashes unsealed, so that any cluster can restore them; requires admin access")
 	flags.StringVar(&options.Level, "consistency", bulk.CompleteLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
 	flags.BoolVar(&options.Consistent, "consistent", false, consistentUsage)
-	flags.StringVar(&options.maxPause, "max-pause", "", maxPauseUsage)
+	flags.String("max-pause", "", maxPauseUsage)
 	flags.BoolVar(&options.Salvage, "salvage", false, "read linearizable buckets without a quorum, if they have lost their majority")
 	cmd.AddCommand(newBackupListCommand(s), newBackupVerifyCommand(s), newBackupKeepCommand(s), newBackupDeleteCommand(s))
 
@@ -127,10 +126,6 @@ func createBackup(ctx context.Context, s *shell.Session, location store.Store, o
 	recipients, err := backup.ParseRecipients(options.encryptTo)
 	if err != nil {
 		return shell.UsageError(fmt.Errorf("--encrypt-to: %w", err))
-	}
-	options.MaxPause, err = api.BackupRequest{Consistent: options.Consistent, MaxPause: options.maxPause}.PauseLimit()
-	if err != nil {
-		return shell.UsageError(fmt.Errorf("--max-pause: %w", err))
 	}
 	c, err := s.Dial(1)
 	if err != nil {

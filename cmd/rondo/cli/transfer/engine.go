@@ -26,7 +26,6 @@ var commandTerms = bulk.Terms{
 	GrantAdmin:    "rondo user set NAME --admin",
 	SalvageBucket: `"rondo export BUCKET FILE --salvage"`,
 	ExcludeBucket: `"rondo buckets set BUCKET --backup=false"`,
-	MaxPause:      "--max-pause",
 	WeakerBackup:  "back up",
 	EncryptTo:     "--encrypt-to",
 	Identity:      "--identity",

@@ -59,7 +59,7 @@ func newJobBackupCommand(s *shell.Session) *cobra.Command {
 		Use:     "backup",
 		Short:   "Have the cluster back itself up",
 		Long:    "Start a backup to the nodes' --backup-to, and wait for its end.",
-		Example: "  rondo job backup --consistent",
+		Example: "  rondo job backup --keep-until 2037-12-31",
 		Args:    cobra.NoArgs,
 	}
 	var options api.BackupRequest

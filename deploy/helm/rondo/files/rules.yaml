@@ -183,7 +183,7 @@ groups:
 
       # The excluded codes have alerts of their own.
       - alert: RondoHealthWarning
-        expr: max by (code) (rondo_warnings{code!~"auto_removal|backup|gc_blocked|read_only|ring_conflict|writes_paused"}) > 0
+        expr: max by (code) (rondo_warnings{code!~"auto_removal|backup|gc_blocked|read_only|ring_conflict"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -205,14 +205,14 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondooverloaded
 
       - alert: RondoReadOnly
-        expr: max(rondo_read_only) == 1 or max(rondo_writes_paused) == 1
+        expr: max(rondo_read_only) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: The cluster is read-only, and rejects all writes.
           description: >-
             Run "rondo status" to see the reason. When the maintenance is over, run "rondo read-only
-            off". If a consistent backup has paused the writes, wait for it or cancel it.
+            off".
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoreadonly
 
       - alert: RondoLogLinesLost
