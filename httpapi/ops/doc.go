@@ -10,7 +10,7 @@
 //	service.go  Service and its dependencies
 //	adapter.go  LocalHandler, ClusterHandler and the conventions for input types
 //	cluster.go  cluster status, health summary, read-only mode
-//	backup.go   the time of the last backup, and pauses of writes
+//	backup.go   the time of the last backup, and the logs of transactions
 //	jobs.go     backup and restore jobs
 //	node.go     node status, data loss, hints, tombstones
 //	ring.go     the ring and its changes

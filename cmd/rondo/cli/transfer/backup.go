@@ -71,7 +71,7 @@ For S3 credentials, retention and encryption, see docs/operations/backup.md.`
 
 const consistentUsage = "fail if the backup cannot keep transactions whole, as during an upgrade"
 
-const maxPauseUsage = "has no effect, because backups pause nothing for any `TIME`"
+const maxPauseUsage = "has no effect, whatever the `TIME`: backups pause no writes"
 
 const backupExamples = `  rondo backup /mnt/backup/rondo --keep 24h,7d,12w
   rondo backup s3://my-bucket/rondo`
