@@ -56,7 +56,10 @@ export function clearCredentials() {
 }
 
 /** Sends a request. Returns the response if it is successful, and throws a Problem otherwise. */
-export async function request(path, { method = 'GET', headers = {}, body = undefined } = {}) {
+export async function request(
+  path,
+  { method = 'GET', headers = {}, body = undefined, hasTimeout = true } = {},
+) {
   if (method !== 'GET' && path.startsWith('/v1/')) headers = { ...headers, ...(await ticketHeader()) }
   const authorization = credentials ? { Authorization: `Basic ${credentials}` } : {}
   /** @type {RequestInit} */
@@ -67,7 +70,7 @@ export async function request(path, { method = 'GET', headers = {}, body = undef
     credentials: 'omit',
     cache: 'no-store',
     // @ts-ignore: TypeScript 4.8 does not know this method.
-    signal: AbortSignal.timeout(timeoutMs),
+    signal: hasTimeout ? AbortSignal.timeout(timeoutMs) : null,
   }
   let response
   try {

@@ -4,6 +4,7 @@
 //   #/data/BUCKET?settings     bucket_settings.js
 //   #/data/BUCKET?prefix=…     key_table.js
 //   #/data/BUCKET?new          key_page.js
+//   #/data/BUCKET?import       import_page.js
 //   #/data/BUCKET/KEY?r=…      key_page.js
 
 import { newBucketPage, settingsPage } from './bucket_settings.js'
@@ -11,6 +12,7 @@ import { bucketTags, loadBuckets } from './buckets.js'
 import { h } from './dom.js'
 import { count, list } from './format.js'
 import { loadView, messageBar } from './forms.js'
+import { importPage } from './import_page.js'
 import { keyPage, newKeyPage } from './key_page.js'
 import { keyTablePage, listingPath } from './key_table.js'
 import { bucketHash, isBucketName, keyFromURL, keyTarget } from './keys.js'
@@ -49,13 +51,14 @@ export function page(route) {
   if (query === 'settings' || !hasKeyAccess) return settingsPage(bucket)
   if (key) return keyPage(bucket, key, levelOf(query))
   if (query === 'new') return newKeyPage(bucket)
+  if (query === 'import') return importPage(bucket)
   return keyTablePage(bucket, query)
 }
 
 export function apiPath(route) {
   const { bucket, key, query } = parseRoute(route)
   if (!bucket) return '/v1/buckets'
-  if (!isBucketName(bucket) || query === 'new') return null
+  if (!isBucketName(bucket) || query === 'new' || query === 'import') return null
   if (query === 'settings' || readablePrefixes(bucket).length === 0) return `/v1/buckets/${bucket}`
   if (key) return `/v1/kv/${keyTarget(bucket, key, levelQuery(levelOf(query)))}`
   return listingPath(bucket, query)

@@ -71,10 +71,12 @@ export function listingPath(bucket, query) {
 
 export function keyTablePage(bucket, query) {
   const view = viewState(`keys of ${bucket}`, (handover) => createView(bucket, query, handover))
-  const newKeyLink = writablePrefixes(bucket).length > 0 &&
-    h('a', { class: 'button main', href: `${bucketHash(bucket)}?new` }, 'New key')
+  const actions = writablePrefixes(bucket).length > 0 && [
+    h('a', { class: 'button', href: `${bucketHash(bucket)}?import` }, 'Import'),
+    h('a', { class: 'button main', href: `${bucketHash(bucket)}?new` }, 'New key'),
+  ]
   return [
-    bucketHeader(bucket, view.settings, 'Keys', newKeyLink),
+    bucketHeader(bucket, view.settings, 'Keys', actions),
     view.settings && searchForm(view),
     messageBar(view),
     view.isLoading && loading(),

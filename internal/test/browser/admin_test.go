@@ -319,7 +319,7 @@ func testReaderAndObserver(c *console) {
 	c.shows("Changing the settings needs the manage grant.")
 	c.visit("#/data/reports")
 	c.showsKeys("k")
-	c.lacks("New key")
+	c.lacks("New key", "Import")
 	c.press("k")
 	c.shows("2 siblings")
 	c.lacks("Edit", "Delete", "Keep this one")

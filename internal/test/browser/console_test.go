@@ -62,6 +62,7 @@ func TestConsole(t *testing.T) {
 		{"siblings", testSiblings},
 		{"unsaved edits", testUnsavedEdits},
 		{"failed writes", testFailedWrites},
+		{"import", testImport},
 		{"bucket settings", testBucketSettings},
 		{"DynamoDB table", testDynamoDBTable},
 		{"outdated pages", testOutdatedPages},
