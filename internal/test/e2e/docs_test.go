@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -200,8 +201,9 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 	for _, page := range pages {
 		// connecting.md has the setup code for the recipes, and internal/test/dynamodb runs dynamodb.md.
 		// The guide to a client has only one language, and testing.md starts its own node.
+		// import-export.md has only commands.
 		name := filepath.Base(page)
-		if name == "connecting.md" || name == "dynamodb.md" || name == "testing.md" || strings.HasSuffix(name, "-client.md") {
+		if slices.Contains([]string{"connecting.md", "dynamodb.md", "testing.md", "import-export.md"}, name) || strings.HasSuffix(name, "-client.md") {
 			continue
 		}
 		text, err := os.ReadFile(page)
@@ -269,6 +271,14 @@ func TestApplicationRecipes(t *testing.T) {
 	t.Run("scripts", func(t *testing.T) {
 		reader{t, r.addresses}.checkScripts(dir, setup, recipes)
 	})
+}
+
+func TestImportExportGuide(t *testing.T) {
+	t.Parallel()
+	r := newReader(t)
+	script := joinCode(after(t, guides+"import-export.md", "# Import and export data"), "sh")
+	setup := fmt.Sprintf("exec 2>&1\nexport PATH=%q:$PATH RONDO_NODE=http://localhost:7070\n", filepath.Dir(binary))
+	r.prints(script, r.bash(t.TempDir(), setup+script))
 }
 
 // partitionRecipe is the heading of the recipe that needs a cluster of its own.
