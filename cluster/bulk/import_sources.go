@@ -8,13 +8,15 @@ import (
 
 	"github.com/rondodb/rondo/cluster/bulk/input"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/humanize"
 )
 
 // Source is one file of an import. Reads should fail once the context of Import.Run has ended.
 type Source struct {
 	io.Reader
-	Name   string // for messages; may be empty
-	Format input.Format
+	Name    string // for messages; may be empty
+	Format  input.Format
+	Records int64 // how many it must have, according to a manifest; 0 = unknown
 }
 
 // Sources returns the next file of an import, or io.EOF after the last. The previous one is no longer read.
@@ -47,10 +49,11 @@ func describeLine(file string, line int64) string {
 
 // sourceReader reads the records of all sources in turn. It must be used by one goroutine.
 type sourceReader struct {
-	sources Sources
-	options input.Options
-	names   []string      // of the sources so far
-	reader  *input.Reader // of the last of them; nil if that has ended
+	sources       Sources
+	options       input.Options
+	names         []string      // of the sources so far
+	reader        *input.Reader // of the last of them; nil if that has ended
+	wanted, found int64         // its Source.Records, and its records so far
 
 	endedLines, endedBlank int64 // of the sources that have ended
 }
@@ -73,6 +76,8 @@ func (r *sourceReader) next(ctx context.Context, memory *budget.Reservation) (re
 			}
 			r.names = append(r.names, source.Name)
 			r.options.Format = source.Format
+			r.wanted = source.Records
+			r.found = 0
 			r.reader, err = input.NewReader(source.Reader, r.options)
 			if err != nil {
 				return record{}, r.explain(err)
@@ -80,6 +85,9 @@ func (r *sourceReader) next(ctx context.Context, memory *budget.Reservation) (re
 		}
 
 		parsed, err := r.reader.Next(ctx, memory)
+		if err == io.EOF && r.wanted > 0 && r.found != r.wanted {
+			return record{}, fmt.Errorf("%s has %s, but its manifest says %s: download it again", r.names[len(r.names)-1], humanize.Plural(r.found, "record"), humanize.Count(r.wanted))
+		}
 		if err == io.EOF {
 			r.endedLines, r.endedBlank = r.counts()
 			r.reader = nil
@@ -92,6 +100,7 @@ func (r *sourceReader) next(ctx context.Context, memory *budget.Reservation) (re
 		} else if err != nil {
 			return record{}, r.explain(err)
 		}
+		r.found++
 		rec.at = position(len(r.names)-1)<<lineBits | position(rec.Line)
 		return rec, nil
 	}

@@ -202,33 +202,3 @@ func FuzzCells(f *testing.F) {
 		}
 	})
 }
-
-// BenchmarkFormats reads the same records in each format.
-func BenchmarkFormats(b *testing.B) {
-	const records = 10_000
-	const object = `{"id":"user-%d","name":"Ann Smith","city":"Portland, Oregon","zip":"97201","note":"Prefers to be called in the morning"}`
-	for _, file := range []struct {
-		format                    Format
-		head, record, comma, tail string
-	}{
-		{JSONLines, "", object, "\n", "\n"},
-		{JSON, "[", object, ",", "]"},
-		{CSV, "id,name,city,zip,note\n", `user-%d,Ann Smith,"Portland, Oregon",97201,Prefers to be called in the morning`, "\n", "\n"},
-	} {
-		parts := make([]string, records)
-		for i := range parts {
-			parts[i] = fmt.Sprintf(file.record, i)
-		}
-		text := file.head + strings.Join(parts, file.comma) + file.tail
-		b.Run(string(file.format), func(b *testing.B) {
-			for b.Loop() {
-				r, err := NewReader(strings.NewReader(text), keyed(file.format, "id"))
-				for i := 0; i < records && err == nil; i++ {
-					_, err = r.Next(b.Context(), nil)
-				}
-				require.NoError(b, err)
-			}
-			b.ReportMetric(float64(b.N*records)/b.Elapsed().Seconds(), "records/s")
-		})
-	}
-}

@@ -64,7 +64,7 @@ func TestVerifyJSON(t *testing.T) {
 }
 
 // cluster runs three nodes in this process until the test ends, and returns the URL of the first.
-func cluster(t *testing.T) string {
+func cluster(t testing.TB) string {
 	t.Helper()
 	var nodes []*node.Node
 	var seed []string

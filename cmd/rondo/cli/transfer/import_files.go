@@ -3,12 +3,9 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path"
 	"path/filepath"
 	"sync/atomic"
 
@@ -21,7 +18,8 @@ import (
 type importFiles struct {
 	format  input.Format // --format; "" = by the name
 	waiting []importFile
-	size    int64 // of all files in bytes; 0 = unknown
+	size    int64    // of all files in bytes; 0 = unknown
+	exports []string // the directories of the exports of DynamoDB among them
 
 	file    *os.File  // the current one; nil for standard input
 	current io.Reader // reads it
@@ -31,7 +29,8 @@ type importFiles struct {
 type importFile struct {
 	path     string // "-" is standard input
 	format   input.Format
-	isStream bool // a pipe or a terminal
+	records  int64 // as in bulk.Source
+	isStream bool  // a pipe or a terminal
 }
 
 // find checks that all files exist, so that a mistyped name stops the import before it writes.
@@ -40,7 +39,7 @@ func (f *importFiles) find(paths []string) error {
 		paths = []string{"-"}
 	}
 	for _, path := range paths {
-		if err := f.add(path, input.ChooseFormat(path, "")); err != nil {
+		if err := f.add(path); err != nil {
 			return err
 		}
 	}
@@ -52,8 +51,8 @@ func (f *importFiles) find(paths []string) error {
 	return nil
 }
 
-func (f *importFiles) add(path string, format input.Format) error {
-	file := importFile{path: path, format: cmp.Or(f.format, format), isStream: true}
+func (f *importFiles) add(path string) error {
+	file := importFile{path: path, format: cmp.Or(f.format, input.ChooseFormat(path, "")), isStream: true}
 	if path != "-" {
 		info, err := os.Stat(path)
 		if err != nil {
@@ -62,40 +61,14 @@ func (f *importFiles) add(path string, format input.Format) error {
 		if info.IsDir() {
 			return f.addDynamoDBExport(path)
 		}
+		if isDynamoDBManifest(path) {
+			return f.addDynamoDBExport(filepath.Dir(path))
+		}
 		file.isStream = !info.Mode().IsRegular()
 		f.size += info.Size()
 	}
 	f.waiting = append(f.waiting, file)
 	return nil
-}
-
-// addDynamoDBExport adds the data files that the manifest of an export lists, so that none can be missing.
-func (f *importFiles) addDynamoDBExport(dir string) error {
-	manifest, err := os.Open(filepath.Join(dir, "manifest-files.json"))
-	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%s is a directory: name its files, or the directory of an export of DynamoDB that has manifest-files.json", dir)
-	}
-	if err != nil {
-		return err
-	}
-	defer manifest.Close()
-	decoder := json.NewDecoder(manifest)
-	for files := 0; ; files++ {
-		var entry struct {
-			Key string `json:"dataFileS3Key"`
-		}
-		err := decoder.Decode(&entry)
-		if err == io.EOF && files > 0 {
-			return nil
-		}
-		if err != nil || entry.Key == "" {
-			return fmt.Errorf("%s is not a list of data files: download it again, or name the files in %s", manifest.Name(), filepath.Join(dir, "data"))
-		}
-		// Rooting the name keeps ".." from leading back to this directory.
-		if err := f.add(filepath.Join(dir, "data", path.Base(path.Clean("/"+entry.Key))), input.DynamoDB); err != nil {
-			return err
-		}
-	}
 }
 
 // next implements bulk.Sources.
@@ -106,7 +79,7 @@ func (f *importFiles) next(ctx context.Context, s *shell.Session) (bulk.Source, 
 	}
 	next := f.waiting[0]
 	f.waiting = f.waiting[1:]
-	source := bulk.Source{Reader: f, Format: next.format}
+	source := bulk.Source{Reader: f, Format: next.format, Records: next.records}
 	if next.path == "-" {
 		f.current = s.StdinWithPrompt("the lines")
 	} else {
