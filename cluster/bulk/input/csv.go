@@ -27,6 +27,7 @@ type csvReader struct {
 
 	delimiters string // the candidates; only one once the header is known
 	header     *header
+	isSpaced   bool // the header has a space after each delimiter
 	afterCR    bool // the last row has ended with CR, which may be the first half of CRLF
 
 	parser      *csv.Reader
@@ -91,6 +92,7 @@ func (r *csvReader) findHeader(ctx context.Context, memory *budget.Reservation) 
 		}
 
 		r.delimiters = string(delimiter)
+		r.isSpaced = hasSpacedDelimiters(row.text, r.delimiters)
 		r.header, err = newHeader(names, delimiter, r.options, r.keys)
 		if err != nil {
 			return &RecordError{row.line, err}
@@ -196,11 +198,20 @@ func (r *csvReader) convert(row row) ([]byte, error) {
 	case mayBeUnquoted && isMultiline && isRowOnEachLine(row.text, len(r.header.columns)):
 		return nil, fmt.Errorf("quotes join lines that could each be a row: if they belong to the text, put quotes around their cells and double them; otherwise set %s to csv", r.options.Terms.Format)
 	}
+	r.parser.TrimLeadingSpace = r.isSpaced && hasSpacedDelimiters(row.text, r.delimiters)
 	cells, err := r.split(row.text, rune(r.delimiters[0]))
 	if err != nil {
 		return nil, err
 	}
 	return r.header.object(cells, r.limit)
+}
+
+// hasSpacedDelimiters reports whether a row was typed like "a, b, c". If the header was too, the spaces are
+// not part of the cells.
+func hasSpacedDelimiters(text []byte, delimiter string) bool {
+	text = bytes.TrimSuffix(text, []byte(delimiter))
+	count := bytes.Count(text, []byte(delimiter))
+	return delimiter != "\t" && count > 0 && count == bytes.Count(text, []byte(delimiter+" "))
 }
 
 func isRowOnEachLine(text []byte, columns int) bool {

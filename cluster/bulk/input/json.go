@@ -220,7 +220,7 @@ func checkObject(line int64, text []byte, terms Terms) error {
 		return invalidAt(line, errors.New("this is Amazon Ion: export the table in the format DynamoDB JSON"))
 	}
 	if !isObject {
-		return &RecordError{line, fmt.Errorf("not a JSON object: if the input is not JSON Lines, set %s to csv, tsv or json", terms.Format)}
+		return &RecordError{line, fmt.Errorf("not a JSON object: %#.40q; remove it or, if the input is not JSON Lines, set %s to csv, tsv or json", bytes.TrimSpace(text[:min(len(text), 200)]), terms.Format)}
 	}
 	if json.Valid(text) {
 		return nil // an export adds levels to a value of the largest depth; the nodes check each value

@@ -116,12 +116,14 @@ func TestSpreadsheets(t *testing.T) {
 		"id\tzip\r1\t02134\r2\t\r",
 		"sep=;\n\"id\";\"zip\"\n\"1\";\"02134\"\n\"2\";\"\"\n",
 		"Customers; by id,\n\"Two\nlines\",\n,\n id , zip \n\n1,02134\n , \n2,\n,\n",
+		"id, zip\n1, 02134\n2, \n",
 		",id,zip,\n,1,02134,\n,2,,\n",
 	} {
 		for _, format := range []Format{CSV, TSV} {
 			wantResults(t, keyed(format, "id"), text, `1 {"id":"1","zip":"02134"}`, `2 {"id":"2","zip":""}`)
 		}
 	}
+	wantResults(t, keyed(CSV, "id"), "id,a\n1, x \n", `1 {"id":"1","a":" x "}`)
 	wantResults(t, keyed(CSV, "customer_id"), "Customer ID,a\n1,5\" disk\n", `1 {"Customer ID":"1","a":"5\" disk"}`)
 	wantResults(t, keyed(TSV, "id"), "id\ta\n1\t\"Tea\" for two\n", `1 {"id":"1","a":"\"Tea\" for two"}`)
 }
