@@ -58,6 +58,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("part backup secret", BackupSecret),
 		golden.Constant("part lineage", Lineage),
 		golden.Constant("part file edits", FileEdits),
+		golden.Constant("part removed users", RemovedUsers),
 		golden.Constant("token", NewKey("bücket", "name").Token),
 		golden.Constant("digest", Digest([]byte("object"))),
 		golden.Constant("leaves", Leaves),

@@ -27,7 +27,7 @@ func (b *Backup) writeUsers(ctx context.Context) error {
 			return err
 		}
 	case hasCode(err, api.CodeConflict):
-		obstacle = "the cluster has no secret (--secret-file)"
+		obstacle = "the cluster has no secret (--secret-file, RONDO_SECRET_FILE)"
 	case hasStatus(err, http.StatusNotFound):
 		obstacle = "the node has not been upgraded yet"
 	default:

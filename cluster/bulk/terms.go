@@ -70,7 +70,7 @@ var APITerms = Terms{
 	BackUpUsers:   "--backup-users (RONDO_BACKUP_USERS)",
 	Users:         `"users":true`,
 	SkipUsers:     `"skip_users":true`,
-	OldSecret:     `a further line in the nodes' --secret-file, or, if it has leaked, with "rondo restore --old-secret-file"`,
+	OldSecret:     `a further line in the nodes' --secret-file (RONDO_SECRET_FILE), and repeat POST /v1/backups/ID/restore (if it has leaked, use rondo restore --old-secret-file instead)`,
 	Bucket:        `"bucket"`,
 	As:            `"as"`,
 	Prefix:        `"prefix"`,

@@ -125,7 +125,7 @@ func (s *Service) StartRestore(c *call.Call, query JobQuery) error {
 		return problem.Invalid("prefix: use at most %d bytes", maxRestorePrefix)
 	}
 	if keys, err := json.Marshal(options.Keys); err != nil || len(keys) > maxRestoreKeys {
-		return problem.Invalid(`keys: use at most %d bytes of JSON, or run "rondo restore"`, maxRestoreKeys)
+		return problem.Invalid("keys: send at most %d bytes of JSON in each restore", maxRestoreKeys)
 	}
 	c.LogDetails.DryRun = options.DryRun
 	return s.startJob(c, query, func(ctx context.Context, caller jobs.Caller) (api.Job, error) {

@@ -27,7 +27,7 @@ func (s *Service) SealUsers(context.Context, NoInput) (api.SealedUsers, error) {
 		return api.SealedUsers{}, nil
 	}
 	if s.config.Secret == nil {
-		return api.SealedUsers{}, problem.Reject(api.CodeConflict, "this node has no cluster secret (--secret-file)")
+		return api.SealedUsers{}, problem.Reject(api.CodeConflict, "this node has no cluster secret (--secret-file, RONDO_SECRET_FILE)")
 	}
 	text, err := json.Marshal(users)
 	if err != nil {
@@ -55,7 +55,7 @@ func (in *SealedUsersInput) readRequest(c *call.Call) error {
 // UnsealUsers is the inverse of SealUsers. It changes nothing.
 func (s *Service) UnsealUsers(_ context.Context, in SealedUsersInput) (users api.Users, err error) {
 	if s.config.Secret == nil {
-		return users, problem.Reject(api.CodeConflict, "this node has no cluster secret (--secret-file)")
+		return users, problem.Reject(api.CodeConflict, "this node has no cluster secret (--secret-file, RONDO_SECRET_FILE)")
 	}
 	text, err := s.config.Secret.UnsealUsers(in.body.Sealed)
 	if err != nil {
