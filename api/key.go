@@ -87,8 +87,10 @@ type Page[T any] struct {
 	// MissingPartitions lists, in a salvage, the partitions of this page that have no live and intact
 	// replica. Some or all of their keys are missing.
 	MissingPartitions []int `json:"missing_partitions,omitempty"`
-	// Sectors has the sector of each key, if the listing has the parameter "sectors".
+	// Sectors has the sector of each key, if the listing has the parameter "sectors" or "subsectors".
 	Sectors []uint16 `json:"sectors,omitempty"`
+	// Subsectors then has the subsector and the digest of each key, if the listing has values.
+	Subsectors SubsectorDigests `json:"subsectors,omitempty"`
 	// ExpiringSectors then lists the sectors in which another clock could have given another result.
 	ExpiringSectors []uint16 `json:"expiring_sectors,omitempty"`
 	// Receipt is set only on pages of a key group.

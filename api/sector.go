@@ -4,14 +4,13 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"slices"
 )
 
 const (
 	// Sectors is the number of equal token ranges for which backups detect changes.
 	Sectors = 1 << 16
 
-	// MaxListedSectors is how many sectors one listing may name. It keeps URLs short enough for proxies.
+	// MaxListedSectors is how many sectors or subsectors one request may name. It keeps URLs short enough for proxies.
 	MaxListedSectors = 500
 )
 
@@ -29,6 +28,10 @@ type Digests struct {
 
 	// Sectors is in ascending order. It omits sectors that are empty and have a change count of 0.
 	Sectors SectorDigests `json:"sectors"`
+
+	// Subsectors takes the place of Sectors if the request names sectors. It has their subsectors in ascending order,
+	// except for those without values.
+	Subsectors SubsectorDigests `json:"subsectors,omitempty"`
 }
 
 // SectorDigest summarizes the objects in one sector, including tombstones and locks.
@@ -44,35 +47,62 @@ const UnknownDigest uint64 = 1<<64 - 1
 // SectorDigests is encoded as one base64 string of big-endian records, because it can have 65,536 of them.
 type SectorDigests []SectorDigest
 
-const sectorDigestSize = 2 + 4 + 8
+// MarshalJSON implements json.Marshaler.
+func (s SectorDigests) MarshalJSON() ([]byte, error) { return marshalRecords(s) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *SectorDigests) UnmarshalJSON(text []byte) (err error) {
+	*s, err = unmarshalRecords[SectorDigest](text)
+	return err
+}
+
+// Subsector is one of the 65,536 equal token ranges of a sector. Few keys share one, even in a large key group.
+type Subsector uint32
+
+// FirstSubsector returns the lowest subsector of a sector.
+func FirstSubsector(sector int) Subsector { return Subsector(sector) << 16 }
+
+// Sector returns the sector that contains the subsector.
+func (s Subsector) Sector() int { return int(s >> 16) }
+
+// SubsectorDigest summarizes the values that a read returns for one key, or for all keys in a subsector. The digest of
+// a subsector is the XOR of those of its keys, or UnknownDigest.
+type SubsectorDigest struct {
+	Subsector Subsector
+	Digest    uint64
+}
+
+// SubsectorDigests is encoded like SectorDigests.
+type SubsectorDigests []SubsectorDigest
 
 // MarshalJSON implements json.Marshaler.
-func (s SectorDigests) MarshalJSON() ([]byte, error) {
-	packed := make([]byte, 0, len(s)*sectorDigestSize)
-	for _, sector := range s {
-		packed = binary.BigEndian.AppendUint16(packed, sector.Sector)
-		packed = binary.BigEndian.AppendUint32(packed, sector.Changes)
-		packed = binary.BigEndian.AppendUint64(packed, sector.Digest)
+func (s SubsectorDigests) MarshalJSON() ([]byte, error) { return marshalRecords(s) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *SubsectorDigests) UnmarshalJSON(text []byte) (err error) {
+	*s, err = unmarshalRecords[SubsectorDigest](text)
+	return err
+}
+
+// marshalRecords encodes structs of a fixed size, with their fields in the order of declaration.
+func marshalRecords[T any](records []T) ([]byte, error) {
+	packed, err := binary.Append([]byte{}, binary.BigEndian, records)
+	if err != nil {
+		return nil, err
 	}
 	return json.Marshal(packed)
 }
 
-// UnmarshalJSON implements json.Unmarshaler.
-func (s *SectorDigests) UnmarshalJSON(text []byte) error {
+func unmarshalRecords[T any](text []byte) ([]T, error) {
 	var packed []byte
 	if err := json.Unmarshal(text, &packed); err != nil {
-		return err
+		return nil, err
 	}
-	if len(packed)%sectorDigestSize != 0 {
-		return errors.New("the digests of the sectors are truncated")
+	size := binary.Size(new(T))
+	if len(packed)%size != 0 {
+		return nil, errors.New("the digests are truncated")
 	}
-	*s = make(SectorDigests, 0, len(packed)/sectorDigestSize)
-	for record := range slices.Chunk(packed, sectorDigestSize) {
-		*s = append(*s, SectorDigest{
-			Sector:  binary.BigEndian.Uint16(record),
-			Changes: binary.BigEndian.Uint32(record[2:]),
-			Digest:  binary.BigEndian.Uint64(record[6:]),
-		})
-	}
-	return nil
+	records := make([]T, len(packed)/size)
+	_, err := binary.Decode(packed, binary.BigEndian, records)
+	return records, err
 }

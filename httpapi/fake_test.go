@@ -718,6 +718,6 @@ func serveOn(t testing.TB, l net.Listener, f *replica, change func(*Config)) (ur
 	return "http://" + l.Addr().String(), s
 }
 
-func (f *replica) Digests(context.Context, string, request.Level) (api.Digests, error) {
+func (f *replica) Digests(context.Context, string, request.Level, []int) (api.Digests, error) {
 	return api.Digests{}, nil
 }

@@ -50,7 +50,7 @@ func TestDescribedRequests(t *testing.T) {
 	given := map[string]string{
 		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "all": "true",
 		"reverse": "false", "Idempotency-Key": requestID(time.Now()),
-		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z", "sectors": "0,65535",
+		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z", "sectors": "0,65535", "subsectors": "0,4294967295",
 		"expires": "2200-01-31T00:00:00Z",
 	}
 	sent := 0

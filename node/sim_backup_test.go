@@ -18,7 +18,10 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/bulk"
+	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/ring"
 )
 
 // backupTest makes a series of backups of a simulated cluster, through n1.
@@ -142,6 +145,99 @@ func TestIncrementalBackupReadsOnlyChanges(t *testing.T) {
 	})
 }
 
+// putKeys writes keys to all replicas.
+func (b *backupTest) putKeys(bucket string, keys []string, value int) {
+	b.t.Helper()
+	for batch := range slices.Chunk(keys, 1000) {
+		var operations []string
+		for _, key := range batch {
+			operations = append(operations, fmt.Sprintf(`{"put":%q,"value":{"n":%d}}`, key, value))
+		}
+		b.ok("n1", http.MethodPost, "kv/"+bucket, "["+strings.Join(operations, ",")+"]")
+	}
+	time.Sleep(time.Second)
+}
+
+// keysInOneSector returns keys of the group "big" that share a sector, as those of a much larger group do.
+func (b *backupTest) keysInOneSector(bucket string, count int) (keys []string) {
+	in := b.s.hosts[0].running()
+	id, _ := in.buckets.Resolve(bucket)
+	settings := in.buckets.Get(id)
+	sectorOf := func(key string) int { return ring.Sector(settings.PlaceKey(in.members.Layout(), id, key).Token) }
+	for i := 0; len(keys) < count; i++ {
+		if key := fmt.Sprint("big/", i); sectorOf(key) == sectorOf("big/0") {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func TestIncrementalBackupOfLargeGroupsReadsOnlyChanges(t *testing.T) {
+	simulatedAPI(t, func(a *apiTest) {
+		a.s.partitions = 256 // the default, with which a group has 256 sectors
+		a.do("cluster 1")
+		b := &backupTest{apiTest: a, location: newSimLocation()}
+		b.createBucket("a", `{"resolve":"lww","group":"/"}`)
+		var keys []string
+		for i := range effort.Pick(6000, 20_000) {
+			keys = append(keys, fmt.Sprintf("g%d/%d", i%2, i))
+		}
+		b.putKeys("a", keys, 1)
+		_, err := b.run(b.location)
+		require.NoError(t, err)
+
+		b.putKeys("a", keys[:1000], 2)
+		next, values := b.backUp()
+		assert.Less(t, next.Keys-next.InheritedKeys, int64(1100))
+		require.Len(t, values, len(keys))
+		for _, key := range keys[:1000] {
+			require.JSONEq(t, `{"n":2}`, string(values["a/"+key][0].Data))
+		}
+	})
+}
+
+func TestIncrementalBackupComparesSubsectorsInEveryKindOfBucket(t *testing.T) {
+	withBackups(t, "cluster 4", func(t *testing.T, b *backupTest) {
+		keys := map[string][]string{}
+		for _, bucket := range randomBackupBuckets[1:] {
+			b.createBucket(bucket.name, bucket.settings)
+			keys[bucket.name] = b.keysInOneSector(bucket.name, 10)
+			b.putKeys(bucket.name, keys[bucket.name][1:], 1)
+		}
+		b.backUp()
+		for bucket, keys := range keys {
+			b.putKeys(bucket, keys[:2], 2)
+			b.put(bucket+"/"+keys[2]+"?ttl=1h", `{"n":1}`)
+			b.ok("n1", http.MethodDelete, "kv/"+bucket+"/"+keys[3], "")
+		}
+		b.putKeys("registers", keys["registers"][4:5], 1) // changes only the revision
+		assert.EqualValues(t, 6*len(keys)-1, b.compareWithFull().InheritedKeys)
+	})
+}
+
+func TestIncrementalBackupReadsWholeSectorsDuringAnUpgrade(t *testing.T) {
+	simulatedAPI(t, func(a *apiTest) {
+		a.s.configureNode = func(c *Config) {
+			adjust := c.machine.adjust
+			c.machine.adjust = func(part any) {
+				adjust(part)
+				if config, ok := part.(*gossip.Config); ok && config.Name == "n2" {
+					config.Protocol = peer.ProtocolSubsectors - 1
+				}
+			}
+		}
+		a.do("cluster 3")
+		b := &backupTest{apiTest: a, location: newSimLocation()}
+		b.createBucket("a", `{"group":"/"}`)
+		keys := b.keysInOneSector("a", 5)
+		b.putKeys("a", append(keys, "other/k"), 1)
+		b.backUp()
+		b.putKeys("a", keys[:1], 2)
+		assert.EqualValues(t, 1, b.compareWithFull().InheritedKeys)
+		assert.Equal(t, "invalid_argument", b.call("n1", http.MethodGet, "kv/a?subsectors=1", "").Code)
+	})
+}
+
 // encryptTo prepares the next backup as a new "rondo backup --encrypt-to" would.
 func (b *backupTest) encryptTo(publicKey, identityFile string) {
 	b.t.Helper()
@@ -212,8 +308,12 @@ func TestListingBySector(t *testing.T) {
 		require.Len(t, all.Sectors, 10)
 		assert.Equal(t, []api.Key{all.Keys[2], all.Keys[7]}, list(fmt.Sprintf("sectors=%d,%d", all.Sectors[7], all.Sectors[2])).Keys)
 
+		subsector := decodeResponse[api.Page[api.Object]](t, b.ok("n2", http.MethodGet, "kv/a?sectors=all&values=true", "")).Subsectors[7].Subsector
+		assert.Equal(t, all.Keys[7:8], list(fmt.Sprintf("subsectors=%d,%d", subsector, subsector^1)).Keys)
+		assert.Empty(t, list(fmt.Sprint("subsectors=", subsector^1)).Keys)
+
 		tooMany := strings.Repeat("1,", api.MaxListedSectors) + "1"
-		for _, query := range []string{"", "65536", "1,", tooMany, "all&salvage=true", "all&prefix=g0/", "1&cursor=" + list("sectors=all&limit=1").Cursor} {
+		for _, query := range []string{"", "65536", "1,", tooMany, "all&salvage=true", "all&prefix=g0/", "1&subsectors=1", "1&cursor=" + list("sectors=all&limit=1").Cursor} {
 			assert.Equal(t, "invalid_argument", b.call("n2", http.MethodGet, "kv/a?sectors="+query, "").Code, query)
 		}
 	})
@@ -230,6 +330,9 @@ func TestDigestsShowWriteOnAnySingleReplica(t *testing.T) {
 		require.Len(t, digests.Sectors, 3)
 		for _, sector := range digests.Sectors {
 			assert.Equal(t, api.UnknownDigest, sector.Digest)
+			subsectors := decodeResponse[api.Digests](t, b.ok("n1", http.MethodGet, fmt.Sprint("digests/a?sectors=", sector.Sector), "")).Subsectors
+			require.Len(t, subsectors, 1)
+			assert.Equal(t, api.UnknownDigest, subsectors[0].Digest)
 		}
 	})
 }
@@ -272,6 +375,23 @@ func TestIncrementalBackupFindsKeyThatWrongClocksHid(t *testing.T) {
 		b.do("heal", "wait 2s")
 		_, values = b.backUp()
 		assert.Contains(t, values, "a/k")
+	})
+}
+
+// The subsector looks as empty to the replicas as it does in the backup.
+func TestIncrementalBackupFindsKeyThatWrongClocksHidInSubsector(t *testing.T) {
+	withBackups(t, "set collection=off; cluster 3", func(t *testing.T, b *backupTest) {
+		b.createBucket("a", `{"group":"/"}`)
+		keys := b.keysInOneSector("a", 5)
+		b.putKeys("a", keys[1:], 1)
+		b.backUp()
+		b.put("a/"+keys[0]+"?ttl=1h", "1")
+		b.do("clock n1 +2h", "clock n2 +2h", "clock n3 +2h", "wait 2s")
+		_, values := b.backUp()
+		require.Len(t, values, 4)
+		b.do("heal", "wait 2s")
+		_, values = b.backUp()
+		assert.Len(t, values, 5)
 	})
 }
 
@@ -324,13 +444,23 @@ func TestIncrementalBackupHoldsCommittedTransactionWithLocks(t *testing.T) {
 		r.put("other", 1)
 		time.Sleep(time.Second)
 		b.backUp()
-		r.coordinator.lose("release")
-		r.mustTransact(r.increment("x", "y"))
+		r.leaveUnreleased(r.increment("x", "y"))
 
 		next, values := b.backUp()
 		assert.EqualValues(t, 1, next.InheritedKeys)
 		require.Len(t, values, 3)
 		assert.JSONEq(t, `{"n":11}`, string(values["b/x"][0].Data))
+	})
+}
+
+func TestSubsectorOfLockedKeyIsUnknown(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		r.leaveUnreleased(r.increment("x", "y"))
+		sectors := decodeResponse[api.Digests](t, r.ok("n1", http.MethodGet, "digests/b", "")).Sectors
+		require.Len(t, sectors, 2)
+		path := fmt.Sprintf("digests/b?sectors=%d,%d", sectors[0].Sector, sectors[1].Sector)
+		subsectors := decodeResponse[api.Digests](t, r.ok("n1", http.MethodGet, path, "")).Subsectors
+		assert.True(t, slices.ContainsFunc(subsectors, func(s api.SubsectorDigest) bool { return s.Digest == api.UnknownDigest }))
 	})
 }
 
@@ -353,28 +483,31 @@ func TestIncrementalBackupNeedsEveryRegion(t *testing.T) {
 
 var randomBackupBuckets = []struct{ name, settings string }{
 	{"siblings", `{"sloppy":true}`},
-	{"lww", `{"resolve":"lww","n":4}`},
+	{"lww", `{"resolve":"lww","n":4,"group":"/"}`},
 	{"groups", `{"group":"/"}`},
-	{"merge", mergeSettings},
-	{"registers", linearizableSettings},
+	{"merge", `{"resolve":"merge","group":"/"}`},
+	{"registers", `{"consistency":"linearizable","group":"/"}`},
 }
 
 // changeRandomly sends writes, of which some may fail.
 func (b *backupTest) changeRandomly(random *rand.Rand) {
-	key := func() string {
+	key := func(bucket string) string {
+		if random.IntN(3) > 0 && bucket != "siblings" {
+			return b.keysInOneSector(bucket, 8)[random.IntN(8)] // the last two are new
+		}
 		i := random.IntN(10) * 5 // the last two are new
 		return fmt.Sprintf("g0/%d", i)
 	}
 	for range 8 {
 		bucket := randomBackupBuckets[random.IntN(len(randomBackupBuckets))].name
-		path := "kv/" + bucket + "/" + key()
+		path := "kv/" + bucket + "/" + key(bucket)
 		value := fmt.Sprintf(`{"n":%d}`, random.IntN(3))
 		options := []string{"", "?w=1", "?ttl=5s", "?ttl=1h", "?context=none", "?context=none&ttl=20s"}
 		switch random.IntN(6) {
 		case 0:
 			b.call("n2", http.MethodDelete, path, "")
 		case 1:
-			b.call("n2", http.MethodPost, "txn", fmt.Sprintf(`[{"bucket":"registers","put":%q,"value":%s},{"bucket":"registers","delete":%q}]`, key(), value, key()))
+			b.call("n2", http.MethodPost, "txn", fmt.Sprintf(`[{"bucket":"registers","put":%q,"value":%s},{"bucket":"registers","delete":%q}]`, key("registers"), value, key("registers")))
 		default:
 			b.call("n2", http.MethodPut, path+options[random.IntN(len(options))], value, "Content-Type", "application/json")
 		}
@@ -403,6 +536,9 @@ func (b *backupTest) compareUnderFaults(random *rand.Rand) {
 	for _, bucket := range randomBackupBuckets {
 		b.createBucket(bucket.name, bucket.settings)
 		b.putMany(bucket.name, 40, 0)
+		if bucket.name != "siblings" {
+			b.putKeys(bucket.name, b.keysInOneSector(bucket.name, 6), 0)
+		}
 	}
 	faults := []struct{ begin, end string }{
 		{"crash n3", "start n3"},

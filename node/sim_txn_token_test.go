@@ -131,7 +131,7 @@ func TestTxnTokensAreNotInDigests(t *testing.T) {
 			a.do("wait 1s")
 			in := a.s.hosts[0].running()
 			id, _ := in.buckets.Resolve("b")
-			digests, err := in.coordinator.Digests(t.Context(), id, 0)
+			digests, err := in.coordinator.Digests(t.Context(), id, 0, nil)
 			require.NoError(t, err)
 			used := slices.DeleteFunc(digests.Sectors, func(s api.SectorDigest) bool { return s.Digest == 0 })
 			assert.Len(t, used, 1, when)

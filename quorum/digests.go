@@ -3,8 +3,11 @@ package quorum
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -14,7 +17,14 @@ import (
 // only Merkle trees, which are in memory. It needs a read quorum of every partition, but asks all
 // available replicas, so that it notices any write that some quorum could return. Errors are of type
 // *request.Error. See docs/design/backup.md.
-func (c *Coordinator) Digests(ctx context.Context, bucket string, r request.Level) (api.Digests, error) {
+//
+// Given ascending sectors, it returns the digests of their subsectors instead. Each replica then scans its objects
+// in those sectors.
+func (c *Coordinator) Digests(ctx context.Context, bucket string, r request.Level, sectors []int) (api.Digests, error) {
+	bySubsector := len(sectors) > 0
+	if bySubsector && c.config.CheckProtocol(peer.ProtocolSubsectors) != nil {
+		return api.Digests{}, nil
+	}
 	var digests api.Digests
 	err := c.serveClientOperation(ctx, &c.listings, func(ctx context.Context) *request.Error {
 		if err := c.config.Buckets.AwaitReadable(ctx, bucket); err != nil {
@@ -26,7 +36,7 @@ func (c *Coordinator) Digests(ctx context.Context, bucket string, r request.Leve
 		}
 		scanner := newPartitionScanner(p)
 		scanner.asksAll = true
-		req := replica.ScanRequest{Bucket: bucket, Page: &replica.PageQuery{SummaryOnly: true}}
+		req := replica.ScanRequest{Bucket: bucket, Page: &replica.PageQuery{SummaryOnly: true, BySubsector: bySubsector, Sectors: sectors}}
 		result, err := scanner.scan(ctx, req, scanWindow{end: ring.MaxPartitions}, p.rankByLatency)
 		if err != nil {
 			return err
@@ -63,7 +73,7 @@ func mergeSummaries(result scanResult) api.Digests {
 		}
 	}
 
-	digests := api.Digests{Epoch: fmt.Sprintf("%016x", epoch), Replicas: fmt.Sprintf("%016x", replicas)}
+	digests := api.Digests{Epoch: fmt.Sprintf("%016x", epoch), Replicas: fmt.Sprintf("%016x", replicas), Subsectors: mergeSubsectors(result)}
 	sectorsPerPartition := api.Sectors / result.layout.Partitions()
 	for sector, m := range merged {
 		if m == (mergedSector{}) {
@@ -73,6 +83,36 @@ func mergeSummaries(result scanResult) api.Digests {
 			m.digest = api.UnknownDigest
 		}
 		digests.Sectors = append(digests.Sectors, api.SectorDigest{Sector: uint16(sector), Changes: m.changes, Digest: m.digest})
+	}
+	return digests
+}
+
+// mergeSubsectors compares the replicas' subsectors. Equal values are not enough, because documents that look the same
+// can merge into another one.
+func mergeSubsectors(result scanResult) (digests api.SubsectorDigests) {
+	type mergedSubsector struct {
+		replica.SubsectorSummary     // of the first replica that has objects in the subsector
+		matching                 int // replicas that have the same
+	}
+	merged := map[api.Subsector]mergedSubsector{}
+	for _, response := range result.responses {
+		for _, subsector := range response.Summary.Subsectors {
+			m := merged[subsector.Subsector]
+			if m.matching == 0 || subsector == m.SubsectorSummary {
+				merged[subsector.Subsector] = mergedSubsector{SubsectorSummary: subsector, matching: m.matching + 1}
+			}
+		}
+	}
+
+	sectorsPerPartition := api.Sectors / result.layout.Partitions()
+	for _, subsector := range slices.Sorted(maps.Keys(merged)) {
+		m := merged[subsector]
+		if m.matching < result.replicasAsked[subsector.Sector()/sectorsPerPartition] {
+			m.Digest = api.UnknownDigest
+		}
+		if m.Digest != 0 {
+			digests = append(digests, m.SubsectorDigest)
+		}
 	}
 	return digests
 }

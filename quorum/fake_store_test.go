@@ -516,3 +516,7 @@ func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func
 func (s *memStore) WaivedBelow(ring.Key) register.Ballot { return register.Ballot(s.waived.Load()) }
 
 func (s *memStore) SectorDigests([]int, int) ([]api.SectorDigest, uint64, bool) { return nil, 0, false }
+
+func (s *memStore) ReadLeaves(_ ring.ReplicaGroup, leaves []int, _ func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
+	return make([]bool, len(leaves)), nil
+}

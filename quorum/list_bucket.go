@@ -48,7 +48,7 @@ func (s *bucketSource) scan(ctx context.Context) (scanResult, *request.Error) {
 		req.MaxBytes = s.maxBytes() - s.page.Size
 	}
 	if s.options.BySector {
-		req.Page = &replica.PageQuery{BySector: true, Sectors: s.options.Sectors}
+		req.Page = &replica.PageQuery{BySector: true, Sectors: s.options.Sectors, BySubsector: s.options.Subsectors != nil, Subsectors: s.options.Subsectors}
 	}
 	result, err := s.scanner.scan(ctx, req, window, s.rankByLatency)
 	if err != nil {

@@ -47,6 +47,8 @@ func (m *cursor) Wire(c *wire.Codec) {
 // listing.
 func (o *ListOptions) cursorScope() string {
 	switch {
+	case o.Subsectors != nil:
+		return fmt.Sprintf("%q subsectors %d", o.Prefix, o.Subsectors)
 	case o.BySector:
 		return fmt.Sprintf("%q sectors %d", o.Prefix, o.Sectors)
 	case o.sortsByAllEntries:

@@ -81,6 +81,9 @@ const LeavesPerSector = Leaves / api.Sectors
 // Sector returns the sector of a token.
 func Sector(token uint64) int { return Leaf(token) / LeavesPerSector }
 
+// Subsector returns the subsector of a token.
+func Subsector(token uint64) api.Subsector { return api.Subsector(token >> 32) }
+
 // LeafHash returns what an object contributes to its leaf, which is the XOR of all of them.
 func LeafHash(token, digest uint64) uint64 {
 	var b [16]byte

@@ -95,3 +95,9 @@ func Digests(ctx context.Context, c *client.Client, bucket, level string) (*api.
 	request := client.Request{Path: "/v1/digests/" + url.PathEscape(bucket), Query: url.Values{"r": {level}}, Timed: true}
 	return do[api.Digests](ctx, c, request, nil)
 }
+
+// SubsectorDigests is Digests for the subsectors of some sectors, which are separated by commas.
+func SubsectorDigests(ctx context.Context, c *client.Client, bucket, level, sectors string) (*api.Digests, error) {
+	request := client.Request{Path: "/v1/digests/" + url.PathEscape(bucket), Query: url.Values{"r": {level}, "sectors": {sectors}}, Timed: true}
+	return do[api.Digests](ctx, c, request, nil)
+}

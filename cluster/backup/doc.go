@@ -30,6 +30,7 @@
 //	encryption.go  age keys, and the secret that protects the metadata
 //	writer.go      writes a backup
 //	incremental.go inherits unchanged keys from the previous backup
+//	changes.go     narrows the changed sectors to subsectors
 //	redo.go        the writes of the transactions that ran during a backup
 //	sidecar.go     stores the digests and indexes for that
 //	reader.go      reads a backup

@@ -21,7 +21,9 @@ const (
 	// Beyond maxChangedSectors, listing them costs about as much as listing everything.
 	maxChangedSectors = api.Sectors / 2
 
-	// maxPendingLines bounds the memory for the old lines of changed sectors, to about 50 MB.
+	// These bound the memory for the old lines of changed sectors, and for those of them that must be read
+	// again, to about 50 MB each.
+	maxChangedLines = 2_000_000
 	maxPendingLines = 1_000_000
 
 	// removedBytesRatio is how many times larger the current lines must be than the removed ones, which
@@ -40,8 +42,9 @@ type Digests struct {
 // digestRecordSize is the encoded size of a sector and its digest.
 const digestRecordSize = 2 + 8
 
+// encodeEpoch includes the layout of indexEntry, so that no build reads the indexes of another one.
 func (d *Digests) encodeEpoch() []byte {
-	sum := sha256.Sum256([]byte(d.Epoch))
+	sum := sha256.Sum256([]byte("subsectors " + d.Epoch))
 	return sum[:]
 }
 
@@ -76,22 +79,27 @@ func (d *Digests) changedSince(encoded []byte) (changed []int, ok bool) {
 	return changed, true
 }
 
-// indexEntry identifies a line by its sector (2 bytes), its length (4) and its salted hash (8). The index
-// of a range has an entry for each line, in sorted order of the lines.
+// indexEntry identifies a line by its subsector (4 bytes), its length (4) and its digest (8). The index of a range
+// has an entry for each line, in sorted order of the lines.
 type indexEntry [indexEntrySize]byte
 
-const indexEntrySize = 2 + 4 + 8
+const indexEntrySize = 4 + 4 + 8
 
-func (w *Writer) newIndexEntry(sector int, line []byte) (entry indexEntry) {
-	binary.BigEndian.PutUint16(entry[:], uint16(sector))
-	binary.BigEndian.PutUint32(entry[2:], uint32(len(line)))
-	copy(entry[6:], w.recipients.saltedHash(line))
+func (w *Writer) newIndexEntry(subsector api.SubsectorDigest, line []byte) (entry indexEntry) {
+	if subsector.Digest == 0 {
+		subsector.Digest = binary.BigEndian.Uint64(w.recipients.saltedHash(line))
+	}
+	binary.BigEndian.PutUint32(entry[:], uint32(subsector.Subsector))
+	binary.BigEndian.PutUint32(entry[4:], uint32(len(line)))
+	binary.BigEndian.PutUint64(entry[8:], subsector.Digest)
 	return entry
 }
 
-func (e indexEntry) sector() int { return int(binary.BigEndian.Uint16(e[:])) }
+func (e indexEntry) subsector() api.Subsector { return api.Subsector(binary.BigEndian.Uint32(e[:])) }
 
-func (e indexEntry) lineSize() int64 { return int64(binary.BigEndian.Uint32(e[2:])) }
+func (e indexEntry) lineSize() int64 { return int64(binary.BigEndian.Uint32(e[4:])) }
+
+func (e indexEntry) digest() uint64 { return binary.BigEndian.Uint64(e[8:]) }
 
 // encodeIndex returns the index of the sorted lines in text. entries is keyed like a lineSet.
 func encodeIndex(text []byte, entries map[string]indexEntry) []byte {
@@ -115,65 +123,69 @@ func (b *bitmap) add(i int) {
 	(*b)[i/8] |= 1 << (i % 8)
 }
 
-// increment is the state of a backup that reads only the changed sectors.
+// increment is the state of a backup that reads only what has changed.
 type increment struct {
-	ranges  []*inheritedRange
-	sectors bitmap // those that have changed
+	ranges []*inheritedRange
 
-	// pending holds the old lines of the changed sectors. Those that are added again stay where they are,
-	// and leave this map. The rest belong to keys that were changed or deleted.
+	// pending holds the old lines of the changed sectors and subsectors. Those that are added again stay where they
+	// are, and leave this map. The rest belong to keys that were changed or deleted.
 	pending map[indexEntry]linePosition
-	mu      sync.Mutex // guards pending while the indexes are being read
 }
 
 // inheritedRange is a copy of a range of the previous backup.
 type inheritedRange struct {
 	Range
-	removed bitmap // the content of Range.Removed
-
-	// These count its lines in the changed sectors.
-	changedKeys  int64
-	changedBytes int64
+	position int32  // in increment.ranges
+	removed  bitmap // the content of Range.Removed
 }
 
 type linePosition struct {
-	keyRange *inheritedRange
-	number   int // among the sorted lines, from 0
+	keyRange int32 // in increment.ranges
+	number   int32 // among the sorted lines, from 0
 }
 
-// Inherit tries to reuse the keys of all sectors that have the same digests as in the previous backup.
-// If ok is true, the caller must add exactly the keys in the changed sectors, and all keys of the buckets
-// that the previous backup lacks or excludes. Otherwise it must add all keys.
-//
-// It must be called before the first key is added.
-func (w *Writer) Inherit(ctx context.Context, current *Digests) (changed []int, ok bool, err error) {
+// oldLine is a line of the previous backup.
+type oldLine struct {
+	indexEntry
+	linePosition
+}
+
+// Inherit tries to reuse the keys that are the same as in the previous backup. The caller must then add
+// exactly the keys in the changes, and all keys of the buckets that the previous backup lacks or excludes.
+// If the result is nil, it must add all keys. Inherit must be called before the first key is added.
+func (w *Writer) Inherit(ctx context.Context, current *Digests, readSubsectors SubsectorReader) (*Changes, error) {
 	if reason := w.reasonNotToInherit(); reason != "" {
 		w.SetFullReason(reason)
-		return nil, false, nil
+		return nil, nil
 	}
 	encoded, _, err := w.readSidecar(ctx, w.previous.Digests)
 	if err != nil {
-		return nil, false, w.fallBackToFull(err)
+		return nil, w.fallBackToFull(err)
 	}
-	changed, ok = current.changedSince(encoded)
+	sectors, ok := current.changedSince(encoded)
 	if !ok {
-		w.SetFullReason("buckets were created, dropped or reconfigured")
-		return nil, false, nil
+		w.SetFullReason("buckets were created, dropped or reconfigured, or Rondo was upgraded")
+		return nil, nil
 	}
-	expectedLines := w.previous.Keys * int64(len(changed)) / api.Sectors
-	if len(changed) > maxChangedSectors || expectedLines > maxPendingLines {
-		return nil, false, w.fallBackToFull(errTooManyChanges)
+	expectedLines := w.previous.Keys * int64(len(sectors)) / api.Sectors
+	if len(sectors) > maxChangedSectors || expectedLines > maxChangedLines {
+		return nil, w.fallBackToFull(errTooManyChanges)
 	}
-	inc := newIncrement(w.previous, changed)
-	err = w.loadIndexes(ctx, inc)
+	inc := newIncrement(w.previous)
+	lines, err := w.loadLines(ctx, inc, sectors)
 	if err != nil {
-		return nil, false, w.fallBackToFull(err)
+		return nil, w.fallBackToFull(err)
+	}
+	changes := narrowChanges(sectors, lines, readSubsectors)
+	if err := inc.addPending(lines, changes); err != nil {
+		return nil, w.fallBackToFull(err)
 	}
 
 	w.increment = inc
 	w.backup.Increments = w.previous.Increments + 1
 	w.backup.RemovedBytes = w.previous.RemovedBytes
-	return changed, true, nil
+	w.countInherited()
+	return changes, nil
 }
 
 // SetFullReason records why this backup reads all keys. Inherit does so itself. The reason is stored
@@ -217,25 +229,29 @@ func (w *Writer) reasonNotToInherit() string {
 	return ""
 }
 
-func newIncrement(previous *Backup, changed []int) *increment {
+func newIncrement(previous *Backup) *increment {
 	inc := &increment{pending: map[indexEntry]linePosition{}}
 	for _, r := range previous.Ranges {
 		if !r.Redo { // the sectors of its keys have changed, and are read again
-			inc.ranges = append(inc.ranges, &inheritedRange{Range: r})
+			inc.ranges = append(inc.ranges, &inheritedRange{Range: r, position: int32(len(inc.ranges))})
 		}
-	}
-	for _, sector := range changed {
-		inc.sectors.add(sector)
 	}
 	return inc
 }
 
-// loadIndexes finds the lines of the changed sectors. If it succeeds, it counts the other lines as inherited.
-func (w *Writer) loadIndexes(ctx context.Context, inc *increment) error {
+// loadLines reads the indexes and bitmaps of all ranges, and returns the lines of the given sectors.
+func (w *Writer) loadLines(ctx context.Context, inc *increment, sectors []int) (map[int][]oldLine, error) {
+	lines := map[int][]oldLine{}
+	if len(sectors) == 0 {
+		return lines, nil
+	}
+	var wanted bitmap
+	for _, sector := range sectors {
+		wanted.add(sector)
+	}
+	var mu sync.Mutex // guards lines and count
+	count := 0
 	err := ForEachParallel(ctx, concurrency, inc.ranges, func(r *inheritedRange) error {
-		if len(inc.sectors) == 0 {
-			return nil
-		}
 		index, _, err := w.readSidecar(ctx, r.Index)
 		if err != nil {
 			return err
@@ -244,35 +260,51 @@ func (w *Writer) loadIndexes(ctx context.Context, inc *increment) error {
 		if err != nil {
 			return err
 		}
-		return inc.addPending(r, index)
+
+		mu.Lock()
+		defer mu.Unlock()
+		for number := range len(index) / indexEntrySize {
+			entry := indexEntry(index[number*indexEntrySize:])
+			sector := entry.subsector().Sector()
+			if wanted.has(sector) && !r.removed.has(number) {
+				lines[sector] = append(lines[sector], oldLine{entry, linePosition{keyRange: r.position, number: int32(number)}})
+				count++
+			}
+		}
+		if count > maxChangedLines {
+			return errTooManyChanges
+		}
+		return nil
 	})
-	if err != nil {
-		return err
-	}
-	for _, r := range inc.ranges {
-		w.backup.InheritedKeys += r.Keys - r.changedKeys
-		w.Keys.Add(r.Keys - r.changedKeys)
-		w.Bytes.Add(r.Bytes - r.changedBytes)
+	return lines, err
+}
+
+// addPending records those of the lines that are in the changes.
+func (inc *increment) addPending(lines map[int][]oldLine, changes *Changes) error {
+	for _, sectorLines := range lines {
+		for _, line := range sectorLines {
+			if changes.Contains(line.subsector()) {
+				inc.pending[line.indexEntry] = line.linePosition
+			}
+		}
+		if len(inc.pending) > maxPendingLines {
+			return errTooManyChanges
+		}
 	}
 	return nil
 }
 
-// addPending records the lines of a range that are in the changed sectors.
-func (inc *increment) addPending(r *inheritedRange, index []byte) error {
-	inc.mu.Lock()
-	defer inc.mu.Unlock()
-	for number := range len(index) / indexEntrySize {
-		entry := indexEntry(index[number*indexEntrySize:])
-		if inc.sectors.has(entry.sector()) && !r.removed.has(number) {
-			inc.pending[entry] = linePosition{keyRange: r, number: number}
-			r.changedKeys++
-			r.changedBytes += entry.lineSize()
-		}
+// countInherited counts the lines that will not be added again.
+func (w *Writer) countInherited() {
+	for _, r := range w.increment.ranges {
+		w.backup.InheritedKeys += r.Keys
+		w.Bytes.Add(r.Bytes)
 	}
-	if len(inc.pending) > maxPendingLines {
-		return errTooManyChanges
+	for entry := range w.increment.pending {
+		w.backup.InheritedKeys--
+		w.Bytes.Add(-entry.lineSize())
 	}
-	return nil
+	w.Keys.Add(w.backup.InheritedKeys)
 }
 
 // keepLine reports whether an inherited range has a line, and then keeps it from being removed.
@@ -287,8 +319,8 @@ func (inc *increment) keepLine(entry indexEntry) bool {
 func (w *Writer) finishIncrement(ctx context.Context) error {
 	modified := map[*inheritedRange]bool{}
 	for entry, position := range w.increment.pending {
-		r := position.keyRange
-		r.removed.add(position.number)
+		r := w.increment.ranges[position.keyRange]
+		r.removed.add(int(position.number))
 		r.Keys--
 		r.Bytes -= entry.lineSize()
 		w.backup.RemovedBytes += entry.lineSize()
@@ -313,7 +345,7 @@ func (w *Writer) finishIncrement(ctx context.Context) error {
 }
 
 // SetDigests records the state of the sectors that the keys of this backup correspond to, so that the
-// next one can be incremental. All keys must have been added with AddInSector. Call it before Close.
+// next one can be incremental. All keys must have been added with AddInSubsector. Call it before Close.
 func (w *Writer) SetDigests(digests *Digests) { w.digests = digests }
 
 func (w *Writer) writeDigests(ctx context.Context) (err error) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"github.com/cespare/xxhash/v2"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -20,6 +21,21 @@ import (
 
 // sectorOf uses few sectors, so that changed keys share them with unchanged ones.
 func sectorOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % 500) }
+
+func (t *table) subsectorOf(name string) api.SubsectorDigest {
+	subsector := api.FirstSubsector(sectorOf(name)) + api.Subsector(crc32.ChecksumIEEE([]byte(name))%3)
+	return api.SubsectorDigest{Subsector: subsector, Digest: xxhash.Sum64String(name + t.values[name])}
+}
+
+// readSubsectors is a SubsectorReader.
+func (t *table) readSubsectors(sectors []int) (subsectors api.SubsectorDigests, ok bool) {
+	for name := range t.values {
+		if slices.Contains(sectors, sectorOf(name)) {
+			subsectors = append(subsectors, t.subsectorOf(name))
+		}
+	}
+	return subsectors, true
+}
 
 func (t *table) digests() *Digests {
 	digests := &Digests{Epoch: "1"}
@@ -39,16 +55,16 @@ func writeChanges(t *testing.T, keys *table, s store.Store, digests *Digests) (*
 	w, err := l.NewWriter(t.Context(), keys.recipients)
 	require.NoError(t, err)
 	w.rangeBits = keys.rangeBits
-	changed, inherits, err := w.Inherit(t.Context(), digests)
+	changes, err := w.Inherit(t.Context(), digests, keys.readSubsectors)
 	require.NoError(t, err)
 	for _, name := range slices.Sorted(maps.Keys(keys.values)) {
-		if inherits && !slices.Contains(changed, sectorOf(name)) {
+		if changes != nil && !changes.Contains(keys.subsectorOf(name).Subsector) {
 			continue
 		}
 		bucket, key, _ := strings.Cut(name, "/")
 		w.BeginBucket(bucket, api.DefaultBucket)
 		versions := []api.Value{{Data: []byte(keys.values[name]), ContentType: "text/plain"}}
-		require.NoError(t, w.AddInSector(t.Context(), key, versions, sectorOf(name)))
+		require.NoError(t, w.AddInSubsector(t.Context(), key, versions, keys.subsectorOf(name)))
 	}
 	w.SetDigests(digests)
 	b, err := w.Close(t.Context())
@@ -101,6 +117,38 @@ func TestUnknownDigestNeverMatches(t *testing.T) {
 	digests.Sectors[7] = api.UnknownDigest
 	changed, _ := digests.changedSince(digests.encode())
 	assert.Equal(t, []int{7}, changed)
+}
+
+func TestChangedSectorsAreNarrowedToSubsectors(t *testing.T) {
+	const sectors = 2*api.MaxListedSectors + 1
+	var changed []int
+	lines := map[int][]oldLine{}
+	for sector := range sectors {
+		changed = append(changed, sector)
+		for i := range api.Subsector(maxChangedSubsectors + 1) {
+			entry := new(Writer).newIndexEntry(api.SubsectorDigest{Subsector: api.FirstSubsector(sector) + i, Digest: 7}, nil)
+			lines[sector] = append(lines[sector], oldLine{indexEntry: entry})
+		}
+	}
+	changes := narrowChanges(changed, lines, func(batch []int) (subsectors api.SubsectorDigests, ok bool) {
+		assert.LessOrEqual(t, len(batch)*len(lines[0]), maxComparedLines)
+		for _, sector := range batch {
+			for _, line := range lines[sector] {
+				isDeleted := line.subsector() == 1 || sector == 900
+				if !isDeleted {
+					subsectors = append(subsectors, api.SubsectorDigest{Subsector: line.subsector(), Digest: 7})
+				}
+			}
+		}
+		if batch[0] == 0 {
+			unknown := api.SubsectorDigest{Subsector: 300, Digest: api.UnknownDigest} // for two replica counts
+			subsectors = append(subsectors, api.SubsectorDigest{Subsector: 200, Digest: 8}, unknown, unknown)
+		}
+		return subsectors, !slices.Contains(batch, sectors-1)
+	})
+	assert.Equal(t, []api.Subsector{1, 200, 300}, changes.Subsectors)
+	assert.Equal(t, 900, changes.Sectors[0], "too many subsectors differ")
+	assert.Contains(t, changes.Sectors, sectors-1, "the cluster gave no digests")
 }
 
 func TestBackupReadsAllKeysWhenInDoubt(t *testing.T) {

@@ -257,10 +257,11 @@ func (w *Writer) Add(ctx context.Context, key string, versions []api.Value) erro
 	return w.addLine(ctx, w.encodeAndCount(key, versions))
 }
 
-// AddInSector is Add for a key whose sector is known. Only this may be used after Inherit.
-func (w *Writer) AddInSector(ctx context.Context, key string, versions []api.Value, sector int) error {
+// AddInSubsector is Add for a key whose subsector is known. Only this may be used after Inherit. If only the sector is
+// known, subsector may be any in it, with a digest of 0. A later backup then finds that the subsectors differ.
+func (w *Writer) AddInSubsector(ctx context.Context, key string, versions []api.Value, subsector api.SubsectorDigest) error {
 	line := w.encodeAndCount(key, versions)
-	entry := w.newIndexEntry(sector, line)
+	entry := w.newIndexEntry(subsector, line)
 	if w.increment != nil && w.increment.keepLine(entry) {
 		return nil
 	}

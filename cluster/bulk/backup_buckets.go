@@ -240,11 +240,9 @@ func (b *Backup) writeBucket(ctx context.Context, retries retrier, plan *readPla
 		}
 		return b.addKeys(ctx, plan, name, page)
 	}
-	for _, sectors := range plan.sectorParameters(name) {
+	for _, selection := range plan.listings(name) {
 		query := b.options.listKeysQuery(settings)
-		if sectors != "" {
-			query.Set("sectors", sectors)
-		}
+		maps.Copy(query, selection)
 		hasKeys = false
 		if err := b.engine.forEachPage(ctx, retries, name, query, addPage); err != nil {
 			return err

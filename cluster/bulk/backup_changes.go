@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -57,9 +58,9 @@ type readPlan struct {
 	listed  map[string]api.Bucket // without the excluded ones
 	before  *clusterDigests       // from before the first key was read; nil if there are none
 
-	// Of the inherited buckets, only the changed sectors are read. It is empty if all keys are read.
+	// Of the inherited buckets, only the changes are read. It is empty if all keys are read.
 	inherited map[string]api.Bucket
-	changed   []int // ascending
+	changes   backup.Changes
 
 	hasPartialBucket bool // the next backup must not inherit its keys; see includeRedoBucket
 }
@@ -97,10 +98,10 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets) (*readPlan
 		return plan, nil
 	}
 
-	changed, ok, err := b.writer.Inherit(ctx, &plan.before.Digests)
-	if ok {
+	changes, err := b.writer.Inherit(ctx, &plan.before.Digests, b.subsectorReader(ctx, plan.listed))
+	if changes != nil {
 		plan.inherited = includedBuckets(b.previous.Buckets)
-		plan.changed = changed
+		plan.changes = *changes
 	}
 	return plan, err
 }
@@ -122,17 +123,25 @@ func (p *readPlan) hasAllBuckets(saved map[string]api.Bucket) bool {
 	return true
 }
 
-// readDigests returns the digests that cover the buckets. If it cannot, it warns and returns nil.
-func (b *Backup) readDigests(ctx context.Context, buckets map[string]api.Bucket) *clusterDigests {
+// onePerReplicaCount returns the names of buckets whose digests cover all the given ones.
+func onePerReplicaCount(buckets map[string]api.Bucket) (names []string) {
 	nameByN := map[int]string{}
 	for name, settings := range buckets {
 		nameByN[settings.N] = max(nameByN[settings.N], name)
 	}
-	digests := &clusterDigests{}
 	for _, n := range slices.Sorted(maps.Keys(nameByN)) {
+		names = append(names, nameByN[n])
+	}
+	return names
+}
+
+// readDigests returns the digests that cover the buckets. If it cannot, it warns and returns nil.
+func (b *Backup) readDigests(ctx context.Context, buckets map[string]api.Bucket) *clusterDigests {
+	digests := &clusterDigests{}
+	for _, name := range onePerReplicaCount(buckets) {
 		var part *api.Digests
 		err := retry(ctx, optionalAttempts, func() (err error) {
-			part, err = admin.Digests(ctx, b.engine.Client, nameByN[n], b.options.Level)
+			part, err = admin.Digests(ctx, b.engine.Client, name, b.options.Level)
 			return err
 		})
 		if ctx.Err() != nil {
@@ -150,38 +159,77 @@ func (b *Backup) readDigests(ctx context.Context, buckets map[string]api.Bucket)
 	return digests
 }
 
-// sectorParameters returns the parameter "sectors" for each listing that a bucket needs. "" omits it.
-func (p *readPlan) sectorParameters(bucket string) (parameters []string) {
-	if p.before == nil {
-		return []string{""}
-	}
-	_, isInherited := p.inherited[bucket]
-	isSmall := p.listing.Estimates[bucket].Keys < int64(len(p.changed)/api.MaxListedSectors*keysPerListing)
-	if !isInherited || isSmall {
-		return []string{"all"}
-	}
-	for sectors := range slices.Chunk(p.changed, api.MaxListedSectors) {
-		numbers := make([]string, len(sectors))
-		for i, sector := range sectors {
-			numbers[i] = strconv.Itoa(sector)
+// subsectorReader returns a function that gets the digests of subsectors for the buckets. After an error, it warns and
+// asks no more, because each further request might take as long to fail.
+func (b *Backup) subsectorReader(ctx context.Context, buckets map[string]api.Bucket) backup.SubsectorReader {
+	names := onePerReplicaCount(buckets)
+	var failure error
+	return func(sectors []int) (subsectors api.SubsectorDigests, ok bool) {
+		if failure != nil {
+			return nil, false
 		}
-		parameters = append(parameters, strings.Join(numbers, ","))
+		for _, name := range names {
+			var part *api.Digests
+			failure = retry(ctx, optionalAttempts, func() (err error) {
+				part, err = admin.SubsectorDigests(ctx, b.engine.Client, name, b.options.Level, joinNumbers(sectors))
+				return err
+			})
+			if failure != nil && ctx.Err() == nil {
+				b.engine.warnf("cannot tell which keys have changed, so this backup reads their neighbors too: %v", failure)
+			}
+			if failure != nil || part.Epoch == "" {
+				return nil, false
+			}
+			subsectors = append(subsectors, part.Subsectors...)
+		}
+		return subsectors, true
 	}
-	return parameters
 }
 
-// inherits reports whether the keys of a bucket in a sector come from the previous backup.
-func (p *readPlan) inherits(bucket string, sector int) bool {
+func joinNumbers[T int | api.Subsector](numbers []T) string {
+	texts := make([]string, len(numbers))
+	for i, number := range numbers {
+		texts[i] = strconv.FormatUint(uint64(number), 10)
+	}
+	return strings.Join(texts, ",")
+}
+
+// listings returns the parameters that select the keys, for each listing that a bucket needs.
+func (p *readPlan) listings(bucket string) (listings []url.Values) {
+	if p.before == nil {
+		return []url.Values{nil}
+	}
 	_, isInherited := p.inherited[bucket]
-	_, hasChanged := slices.BinarySearch(p.changed, sector)
-	return isInherited && !hasChanged
+	fullListings := (len(p.changes.Sectors) + len(p.changes.Subsectors)) / api.MaxListedSectors
+	isSmall := p.listing.Estimates[bucket].Keys < int64(fullListings*keysPerListing)
+	if !isInherited || isSmall {
+		return []url.Values{{"sectors": {"all"}}}
+	}
+	for sectors := range slices.Chunk(p.changes.Sectors, api.MaxListedSectors) {
+		listings = append(listings, url.Values{"sectors": {joinNumbers(sectors)}})
+	}
+	for subsectors := range slices.Chunk(p.changes.Subsectors, api.MaxListedSectors) {
+		listings = append(listings, url.Values{"subsectors": {joinNumbers(subsectors)}})
+	}
+	return listings
+}
+
+// inherits reports whether the keys of a bucket in a subsector come from the previous backup.
+func (p *readPlan) inherits(bucket string, subsector api.Subsector) bool {
+	_, isInherited := p.inherited[bucket]
+	return isInherited && !p.changes.Contains(subsector)
 }
 
 // addKeys adds the keys of a page to the writer, except for those that it has inherited.
 func (b *Backup) addKeys(ctx context.Context, plan *readPlan, bucket string, page *api.Page[api.Object]) error {
 	if plan.before != nil {
-		if len(page.Sectors) != len(page.Keys) {
-			return errors.New("the node did not report the sectors of the keys")
+		if page.Subsectors == nil && len(plan.changes.Subsectors) == 0 { // nodes of protocol 12 report only sectors
+			for _, sector := range page.Sectors {
+				page.Subsectors = append(page.Subsectors, api.SubsectorDigest{Subsector: api.FirstSubsector(int(sector))})
+			}
+		}
+		if len(page.Subsectors) != len(page.Keys) {
+			return errors.New("the node did not report the subsectors of the keys")
 		}
 		for _, sector := range page.ExpiringSectors {
 			plan.before.Sectors[sector] = api.UnknownDigest
@@ -193,8 +241,8 @@ func (b *Backup) addKeys(ctx context.Context, plan *readPlan, bucket string, pag
 		case len(object.Values) == 0: // deleted while the page was being read
 		case plan.before == nil:
 			err = b.writer.Add(ctx, string(object.Key), object.Values)
-		case !plan.inherits(bucket, int(page.Sectors[i])):
-			err = b.writer.AddInSector(ctx, string(object.Key), object.Values, int(page.Sectors[i]))
+		case !plan.inherits(bucket, page.Subsectors[i].Subsector):
+			err = b.writer.AddInSubsector(ctx, string(object.Key), object.Values, page.Subsectors[i])
 		}
 		if err != nil {
 			return err

@@ -32,7 +32,7 @@ type Coordinator interface {
 
 	List(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
 	BucketNames(ctx context.Context) ([]string, error)
-	Digests(ctx context.Context, bucket string, r request.Level) (api.Digests, error)
+	Digests(ctx context.Context, bucket string, r request.Level, sectors []int) (api.Digests, error)
 	Explain(ctx context.Context, key ring.Key, memory *budget.Share) (quorum.Explanation, error)
 }
 

@@ -53,7 +53,7 @@ func ParseListQuery(c *call.Call) ListQuery {
 	options.Cursor = params.String("cursor")
 	options.Values = params.Bool("values")
 	options.Salvage = params.Bool("salvage")
-	options.Sectors, options.BySector = parseSectors(params)
+	parseSectors(params, options)
 	query.preview = parsePreview(params)
 	if query.preview != noPreview && !options.Values {
 		params.RecordError(problem.Invalid("preview shortens values, but this listing has none: add values=true"))
@@ -61,7 +61,7 @@ func ParseListQuery(c *call.Call) ListQuery {
 	query.count = params.Bool("count")
 	query.hasLimit = params.Has("limit")
 	if query.count && (options.Values || options.Salvage || options.BySector) {
-		params.RecordError(problem.Invalid("count=true returns only a number: omit values, salvage and sectors"))
+		params.RecordError(problem.Invalid("count=true returns only a number: omit values, salvage, sectors and subsectors"))
 	}
 
 	c.Prefix = options.Prefix
@@ -197,6 +197,11 @@ func finishPage(c *call.Call, page *quorum.ListPage) {
 	}
 	out.Buf = appendInts(out.Buf, `,"missing_partitions":`, page.MissingPartitions)
 	out.Buf = appendInts(out.Buf, `,"sectors":`, page.Sectors)
+	if len(page.Subsectors) > 0 {
+		subsectors, _ := page.Subsectors.MarshalJSON() // cannot fail for bytes
+		out.Buf = append(out.Buf, `,"subsectors":`...)
+		out.Buf = append(out.Buf, subsectors...)
+	}
 	out.Buf = appendInts(out.Buf, `,"expiring_sectors":`, page.ExpiringSectors)
 	if page.Receipt != nil {
 		out.Buf = append(out.Buf, `,"receipt":`...)

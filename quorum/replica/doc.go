@@ -9,6 +9,7 @@
 //	acceptor.go       the Paxos acceptor for linearizable keys
 //	fallback.go       hints kept as a fallback replica in a sloppy quorum, and leftovers for Explain
 //	scan.go           index scans for listing and search
+//	subsectors.go     digests of values, from which a backup tells the changed keys of a sector
 //	write_gate.go     WriteGate: rejects writes of old ring versions
 //	dirty.go          DirtyKeys: writes that are not fsynced yet
 //	store.go          Local, the interface of the store

@@ -22,6 +22,7 @@ func TestGoldenSamples(t *testing.T) {
 	position := Position{Partition: 3, Name: "name"}
 	page := &PageQuery{Span: Span{From: "a", To: "z", Reverse: true}, WithDigests: true, WithObjects: true}
 	buckets := &PageQuery{BucketsOnly: true}
+	subsectors := &PageQuery{SummaryOnly: true, BySubsector: true}
 	summary := &PageQuery{SummaryOnly: true}
 	search := &PageQuery{Search: &SearchQuery{Index: "a,b", Ranges: []fields.Range{{From: "x", To: "y"}}, WithMembers: true}}
 
@@ -67,6 +68,10 @@ func TestGoldenSamples(t *testing.T) {
 			{Position: position, State: vclock.Live, Dirty: true, Digest: 7, Object: []byte("object")},
 		}}, ScanResponse{Page: page}),
 		golden.Wire("listing request by sector", ScanRequest{Bucket: "b", Page: &PageQuery{BySector: true, Sectors: []int{3, 65535}}}),
+		golden.Wire("listing request by subsector", ScanRequest{Bucket: "b", Page: &PageQuery{BySector: true, Sectors: []int{3}, BySubsector: true, Subsectors: []api.Subsector{3<<16 + 1}}}),
+		golden.WireInto("summary response by subsector", ScanResponse{Done: true, Page: subsectors, Summary: Summary{
+			Ready: true, Epoch: 1, Subsectors: []SubsectorSummary{{SubsectorDigest: api.SubsectorDigest{Subsector: 3, Digest: 4}, Objects: 5}},
+		}}, ScanResponse{Page: subsectors}),
 		golden.Wire("buckets request", ScanRequest{Page: buckets}),
 		golden.WireInto("buckets response", ScanResponse{Done: true, Page: buckets, Buckets: []string{"b"}, SettingsVersion: 2}, ScanResponse{Page: buckets}),
 		golden.Wire("summary request", ScanRequest{Bucket: "b", Page: summary}),

@@ -72,6 +72,8 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 	switch {
 	case isSearch:
 		err = s.scanFieldIndex(ctx)
+	case req.isSummary() && req.Page.BySubsector:
+		err = s.summarizeSubsectors(ctx, serving)
 	case req.isSummary():
 		s.summarize(serving)
 	case req.isForBuckets():
@@ -145,10 +147,14 @@ func (s *scanner) summarize(partitions []int) {
 	sectors, runID, ready := s.replica.store.SectorDigests(partitions, s.bucket.N)
 	s.response.Summary = Summary{
 		Ready:   ready,
-		Epoch:   s.replica.config.Buckets.Epoch(s.layout) + uint64(s.bucket.N),
+		Epoch:   s.epoch(),
 		Source:  ring.Digest(fmt.Append(nil, runID, partitions)),
 		Sectors: sectors,
 	}
+}
+
+func (s *scanner) epoch() uint64 {
+	return s.replica.config.Buckets.Epoch(s.layout) + uint64(s.bucket.N)
 }
 
 // skipsPartition reports whether a listing by sector has no sector in a partition.
@@ -162,12 +168,17 @@ func (s *scanner) skipsPartition(partition int) bool {
 	return i == len(sectors) || sectors[i]/perPartition != partition
 }
 
-// skipsKey reports whether the request selects sectors, and a key is in none of them.
+// skipsKey reports whether the request selects sectors or subsectors, and a key is in none of them.
 func (s *scanner) skipsKey(position Position) bool {
 	if !s.req.isBySector() || len(s.req.Page.Sectors) == 0 {
 		return false
 	}
-	_, found := slices.BinarySearch(s.req.Page.Sectors, position.Sector(s.req.Bucket, s.layout))
+	token := s.keyAt(position).Token
+	if s.req.Page.BySubsector {
+		_, found := slices.BinarySearch(s.req.Page.Subsectors, ring.Subsector(token))
+		return !found
+	}
+	_, found := slices.BinarySearch(s.req.Page.Sectors, ring.Sector(token))
 	return !found
 }
 
@@ -226,7 +237,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 }
 
 func (s *scanner) keyAt(position Position) ring.Key {
-	return ring.NewKey(s.req.Bucket, position.Name).InPartition(position.Partition, s.layout.Partitions())
+	return position.Key(s.req.Bucket, s.layout)
 }
 
 // completeGroupEntry fills in the fields that an entry of a key group has beyond the index. It

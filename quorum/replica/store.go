@@ -78,6 +78,9 @@ type Local interface {
 	// SectorDigests summarizes the Merkle trees of ascending partitions; see storage.MerkleTrees.
 	SectorDigests(partitions []int, n int) (sectors []api.SectorDigest, runID uint64, ready bool)
 
+	// ReadLeaves yields the objects in ascending Merkle leaves, in token order; see storage.MerkleTrees.
+	ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(at int, key ring.Key, object []byte, digest uint64) bool) (complete []bool, err error)
+
 	// AddHint records that target lacks a write of key. An owner passes a nil object, and its own
 	// replica is read at handoff. A fallback replica passes the object, which may be the only copy.
 	// The store merges it into what it already keeps for target. AddHint is as durable as MergeWrite.

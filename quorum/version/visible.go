@@ -1,9 +1,12 @@
 package version
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -76,4 +79,40 @@ func IsExpiredRegister(object vclock.Object, now time.Time) bool {
 // because it has expired or is locked.
 func NeedsLeader(object vclock.Object, now time.Time) bool {
 	return object.IsLocked() || IsExpiredRegister(object, now)
+}
+
+// DependsOnClock reports whether a read at another time could return a value that this one has not. A
+// single live value does not count, because it carries its expiry with it.
+func DependsOnClock(stored, visible vclock.Object) bool {
+	expires := slices.ContainsFunc(stored.Siblings, func(s vclock.Sibling) bool { return s.Expiry != 0 })
+	return expires && (visible.CountValues() == 0 || len(stored.Siblings) > 1)
+}
+
+// ValuesDigest returns a hash of a key and its visible object, or 0 if that has no value. It must
+// cover everything that api.AppendSavedVersion saves. It covers no more, so that a backup keeps the line
+// of a key that was written again with the same value.
+func ValuesDigest(key ring.Key, visible vclock.Object) uint64 {
+	if visible.CountValues() == 0 {
+		return 0
+	}
+	hash := sha256.New()
+	buf := binary.AppendUvarint(make([]byte, 0, 128), uint64(len(key.Name)))
+	buf = append(buf, key.Name...) // the same value under two keys with one token must not cancel out
+	buf = binary.BigEndian.AppendUint64(buf, key.Token)
+	if visible.IsRegister() {
+		buf = binary.BigEndian.AppendUint64(buf, visible.Siblings[0].Time) // the revision
+	}
+	for _, s := range visible.Siblings {
+		if s.Tombstone {
+			continue
+		}
+		buf = binary.AppendUvarint(buf, s.Expiry)
+		buf = binary.AppendUvarint(buf, uint64(len(s.ContentType)))
+		buf = binary.AppendUvarint(buf, uint64(len(s.Value)))
+		buf = append(buf, s.ContentType...)
+		hash.Write(buf)
+		hash.Write(s.Value)
+		buf = buf[:0]
+	}
+	return binary.BigEndian.Uint64(hash.Sum(buf))
 }
