@@ -18,7 +18,7 @@ const (
 	MaxBatch      = 1000     // operations
 	MaxBatchBytes = 16 << 20 // of the request body, and of the values that its reads return
 	// MaxRestoreBytes replaces MaxBatchBytes for a batch that consists of one restore and is sent
-	// with large=true. It fits the largest key that a node can store, in base64.
+	// with large=true. It fits MaxObjectBytes in base64.
 	MaxRestoreBytes = 96 << 20
 )
 
@@ -199,17 +199,25 @@ const MaxObjectBytes = 64 << 20
 // MaxVersions is the number of concurrent versions beyond which a write may not add another to a key.
 const MaxVersions = 100
 
+// Each replica checks MaxObjectBytes and MaxVersions on its own, so their merge can exceed both. An admin can
+// restore such a key, up to these limits. They are internal to Rondo, and may change in any release.
+const (
+	MaxMergedVersions     = 100 * MaxVersions
+	MaxMergedBytes        = 240 << 20 // with its metadata, the key must fit into a message between nodes
+	MaxMergedRestoreBytes = 336 << 20 // replaces MaxRestoreBytes
+)
+
 // Versions holds the versions that a restore or an import writes to one key.
 type Versions []Value
 
-// UnmarshalJSON refuses more than MaxVersions before it decodes any, because a short version takes
+// UnmarshalJSON refuses more than MaxMergedVersions before it decodes any, because a short version takes
 // many times its size in memory.
 func (v *Versions) UnmarshalJSON(b []byte) error {
 	count := 0
 	for range ArrayElements(b) {
 		count++
-		if count > MaxVersions {
-			return fmt.Errorf("a key has at most %d versions: merge them", MaxVersions)
+		if count > MaxMergedVersions {
+			return fmt.Errorf("a key has at most %d versions: merge them", MaxMergedVersions)
 		}
 	}
 	if count == 0 || bytes.TrimSpace(b)[0] != '[' {

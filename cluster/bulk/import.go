@@ -63,6 +63,7 @@ type ImportOptions struct {
 	Duplicates Duplicates
 	DryRun     bool   // check the records instead of writing them
 	TempDir    string // where a large import remembers its keys; "" means the system's temporary directory
+	IsAdmin    bool   // lets an import in a node read the long lines that only an admin can restore
 
 	Write    client.Options // consistency levels
 	Parallel int            // maximum number of concurrent requests; at least 1
@@ -141,6 +142,9 @@ func (e Engine) NewImport(sources Sources, options ImportOptions) *Import {
 	if e.InNode {
 		buffered = limitedBufferedBytes
 		reading.MaxZstdWindow = limitedZstdWindow
+	}
+	if !e.InNode || options.IsAdmin {
+		reading.MaxExported = api.MaxMergedRestoreBytes
 	}
 	im := &Import{
 		engine:     e,

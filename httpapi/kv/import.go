@@ -124,6 +124,7 @@ func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResul
 	options.Bucket = c.Bucket
 	options.Write = client.Options{W: query.levels.w.String(), DW: query.levels.dw.String(), Sloppy: query.sloppy}
 	options.MaxValue = int(h.config.MaxValue)
+	options.IsAdmin = c.IsAdmin()
 	options.TempDir = h.config.TempDir
 	options.Parallel = importParallelism
 	options.RetryFor = importRetryTime

@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -16,14 +17,13 @@ import (
 // batchSizeLimit returns the size limit of a batch body in bytes. A large batch can take several times
 // the node's memory budget, so the higher limit is only for users who could restore something.
 func batchSizeLimit(c *call.Call, large bool) int64 {
-	if !large {
-		return api.MaxBatchBytes
+	switch {
+	case large && c.IsAdmin():
+		return api.MaxMergedRestoreBytes
+	case large && len(c.User.AllowedPrefixes(auth.Write, c.Bucket)) > 0:
+		return api.MaxRestoreBytes
 	}
-	mayWrite := c.IsAdmin() || len(c.User.AllowedPrefixes(auth.Write, c.Bucket)) > 0
-	if !mayWrite {
-		return api.MaxBatchBytes
-	}
-	return api.MaxRestoreBytes
+	return api.MaxBatchBytes
 }
 
 // isSingleRestore reports whether the batch consists of one restore, or of one write that already has
@@ -42,15 +42,14 @@ func (b *batch) isSingleRestore() bool {
 // --max-value, or give a key a revision that keeps it from being garbage collected for years.
 func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value, error) {
 	values := op.Restore
+	if err := h.checkRestoreLimits(c, values); err != nil {
+		return request.Value{}, err
+	}
 	versions := make([]vclock.Sibling, len(values))
 	for i := range values {
 		version, err := restoredVersion(&values[i])
 		if err != nil {
 			return request.Value{}, err
-		}
-		size := int64(len(version.Value))
-		if size > h.config.MaxValue && !c.IsAdmin() {
-			return request.Value{}, problem.Reject(api.CodeTooLarge, "the value has %d bytes, but the limit is %d (--max-value, RONDO_MAX_VALUE): only an admin can restore it", size, h.config.MaxValue)
 		}
 		versions[i] = version
 	}
@@ -68,6 +67,32 @@ func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value,
 	value.Restore.EnforceEntryLimit = !c.User.IsAllowed(auth.Manage, c.Bucket, "") // a manager could drop the index anyway
 	value.Restore.SavedAt = uint64(max(0, op.SavedAt.Sub(time.Unix(0, 0))))        // unlike UnixNano, Sub cannot overflow
 	return value, nil
+}
+
+// checkRestoreLimits applies the limits of a write that a merge, or another cluster's settings, can exceed.
+// The coordinator leaves that to this function, because it does not know the user.
+func (h *Handlers) checkRestoreLimits(c *call.Call, values []api.Value) error {
+	total := 0
+	largest := 0
+	for i := range values {
+		total += len(values[i].Data)
+		largest = max(largest, len(values[i].Data))
+	}
+	switch {
+	case total > api.MaxMergedBytes:
+		return problem.Reject(api.CodeTooLarge, "the values have %d bytes together, but a key can hold at most %d: remove some of them", total, api.MaxMergedBytes)
+	case c.IsAdmin():
+		return nil
+	case len(values) > api.MaxVersions:
+		return problem.Invalid("the key has %d versions, but the limit is %d: only an admin can restore it", len(values), api.MaxVersions)
+	case int64(largest) > h.config.MaxValue:
+		return problem.Reject(api.CodeTooLarge, "the value has %d bytes, but the limit is %d (--max-value, RONDO_MAX_VALUE): only an admin can restore it", largest, h.config.MaxValue)
+	case total > api.MaxObjectBytes:
+		return problem.Reject(api.CodeTooLarge, "the values have %d bytes together, but the limit is %d: only an admin can restore them", total, api.MaxObjectBytes)
+	case c.Merge && document.HasTooManyFields(values[0].Data):
+		return problem.Reject(api.CodeTooLarge, "the object has more than %d fields: only an admin can restore it", document.MaxFields)
+	}
+	return nil
 }
 
 // restoredVersion validates one version of a restore, and converts it to a sibling.

@@ -204,9 +204,11 @@ func (w *Write) changeDocument(doc *document.Document, change document.Version, 
 		// The document has no value. What it still holds is only hidden, because a write that the restore
 		// has not seen may have extended its TTL.
 		doc.Expire(change.Time)
-		return doc.Put(change, w.Value.Bytes, vclock.Clock{})
+		return doc.Restore(change, w.Value.Bytes, vclock.Clock{})
 	case w.Value.Delete:
 		return doc.Put(change, nil, replaced)
+	case w.Value.Restore != nil:
+		return doc.Restore(change, w.Value.Bytes, replaced)
 	}
 	return doc.Put(change, w.Value.Bytes, replaced)
 }
@@ -236,6 +238,9 @@ func (w *Write) newDocumentExpiry(now time.Time, exists bool) uint64 {
 
 // checkDocumentSize rejects a write that makes a document too large. object is the new object.
 func (w *Write) checkDocumentSize(before, after document.Document, object vclock.Object) *request.Error {
+	if w.Value.Restore != nil && len(w.Value.Bytes) > w.MaxValue {
+		return nil // only an admin can send such a value, which may be from a merge of several large ones
+	}
 	size := vclock.EncodedSize(object)
 	if size > MaxObjectSize && after.Exists() {
 		return request.Reject(api.CodeTooLarge, "the document would take more than 64 MiB with its metadata: replace it with PUT, or delete it; its removed counters are dropped only while all its replicas are up")

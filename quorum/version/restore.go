@@ -34,8 +34,9 @@ func hasSameValue(stored, saved vclock.Sibling) bool {
 	if err != nil {
 		return false // readers report a document that cannot be decoded
 	}
-	normalized, err := document.PatchJSON(saved.Value, []byte("{}"))
-	return err == nil && bytes.Equal(doc.AppendJSON(nil), normalized)
+	var normalized document.Document
+	err = normalized.Restore(document.Version{Dot: stored.Dot, Time: stored.Time}, saved.Value, vclock.Clock{})
+	return err == nil && bytes.Equal(doc.AppendJSON(nil), normalized.AppendJSON(nil))
 }
 
 // repeatAttempt makes the object of an earlier attempt the result of this write. New versions would

@@ -288,3 +288,35 @@ func TestRestoredCounterDoesNotCountTwice(t *testing.T) {
 		assert.Equal(t, []string{`{"n":10}`}, r.values(r.merge(restored, unseen)), name)
 	}
 }
+
+func TestRestoreOfSiblingsPastTheLimitAddsToNoOthers(t *testing.T) {
+	r := &restoreTest{T: t, kind: request.Siblings}
+	versions := make([]vclock.Sibling, 3*request.MaxSiblings)
+	var want []string
+	for i := range versions {
+		want = append(want, fmt.Sprint(i))
+		versions[i] = vclock.Sibling{ContentType: vclock.TypeJSON, Value: []byte(want[i])}
+	}
+	restore := Write{Value: request.RestoreValue(versions, 0)}
+	stored := r.write(vclock.Object{}, 0, putOf("1"))
+	assert.Equal(t, want, r.values(r.write(stored, 0, restore)))
+
+	restore.EmptyContext = true
+	_, err := r.try(stored, 0, restore, 0)
+	assert.ErrorContains(t, err, "concurrent versions")
+}
+
+func TestRestoreOfDocumentPastTheFieldLimit(t *testing.T) {
+	r := &restoreTest{T: t, kind: request.Merging}
+	fields := []byte(`{"":1`)
+	for i := range 100_000 {
+		fields = fmt.Appendf(fields, `,"%06d":1`, i)
+	}
+	restore := restoreAfterReading(vclock.Object{})
+	restore.Value.Bytes = append(fields, '}')
+	restored := r.write(vclock.Object{}, 0, restore)
+	assert.Equal(t, []string{string(restore.Value.Bytes)}, r.values(restored))
+
+	_, err := r.try(vclock.Object{}, 0, putOf(string(restore.Value.Bytes)), 0)
+	assert.ErrorContains(t, err, "more than 100000 fields")
+}

@@ -31,12 +31,12 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 	}
 	replaced.Clock = withOverruled(replaced.Clock, stored)
 	now := w.Now()
-	timestamp, err := NextTimestamp(now, max(stored.MaxTime(), replaced.Time, timestampFloor))
+	firstTimestamp, err := NextTimestamp(now, max(stored.MaxTime(), replaced.Time, timestampFloor))
 	if err != nil {
 		return vclock.Object{}, timestampError(err)
 	}
-	object, seen := w.addRestoredSiblings(stored, replaced, timestamp)
-	timestamp += uint64(len(w.Value.OlderSiblings()))
+	object, seen := w.addRestoredSiblings(stored, replaced, firstTimestamp)
+	timestamp := firstTimestamp + uint64(len(w.Value.OlderSiblings()))
 
 	sibling := vclock.Sibling{Time: timestamp, Tombstone: w.Value.Delete}
 	sibling.Precedence = w.precedence(stored, replaced.Clock)
@@ -66,7 +66,10 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 		})
 		size = vclock.EncodedSize(object)
 	}
-	if e := checkSiblingLimits(stored, len(object.Siblings), size); e != nil {
+	// The limits of a restore's own versions depend on the user, and have been checked.
+	isOlder := func(s vclock.Sibling) bool { return s.Time < firstTimestamp }
+	holdsOnlyRestored := w.Value.Restore != nil && !slices.ContainsFunc(object.Siblings, isOlder)
+	if e := checkSiblingLimits(stored, len(object.Siblings), size); e != nil && !holdsOnlyRestored {
 		return vclock.Object{}, e
 	}
 
@@ -81,17 +84,19 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 }
 
 // addRestoredSiblings adds the older siblings of a restore, with consecutive timestamps that start
-// at the given one. They replace what replaced covers. It returns that context extended by their
-// dots.
-func (w *Write) addRestoredSiblings(object vclock.Object, replaced vclock.Context, timestamp uint64) (vclock.Object, vclock.Context) {
+// at the given one. It returns replaced extended by their dots. The Put of the newest version must
+// follow: it drops what is replaced and sorts the rest, once for all siblings.
+func (w *Write) addRestoredSiblings(stored vclock.Object, replaced vclock.Context, timestamp uint64) (vclock.Object, vclock.Context) {
+	object := vclock.Object{Clock: stored.Clock, Siblings: slices.Clip(stored.Siblings)}
 	seen := replaced
 	for _, older := range slices.Backward(w.Value.OlderSiblings()) {
 		sibling := vclock.Sibling{Time: timestamp, Expiry: older.Expiry, ContentType: older.ContentType, Value: older.Value}
-		sibling.Precedence = w.precedence(object, replaced.Clock)
+		sibling.Precedence = w.precedence(stored, replaced.Clock)
 		sibling.SetFloor(w.restoreFloor(replaced))
-		w.markMajority(&sibling, object)
-		var dot vclock.Dot
-		object, dot = object.Put(w.Actor, replaced.Clock, sibling)
+		w.markMajority(&sibling, stored)
+		added, dot := vclock.Object{Clock: object.Clock}.Put(w.Actor, replaced.Clock, sibling)
+		object.Clock = added.Clock
+		object.Siblings = append(object.Siblings, added.Siblings...)
 		seen = seen.With(dot, timestamp)
 		timestamp++
 	}

@@ -47,7 +47,7 @@ type addition struct {
 
 // parsePatch parses a patch, and checks everything that does not depend on the value to patch.
 func parsePatch(text []byte) (jsonValue, error) {
-	patch, err := parseJSONObject(text, "a patch is a JSON object with the fields to change")
+	patch, err := parseJSONObject(text, "a patch is a JSON object with the fields to change", MaxFields)
 	if err != nil {
 		return patch, err
 	}

@@ -19,6 +19,11 @@ const MaxDepth = 100
 // about 200 bytes of memory, however short it is.
 const MaxFields = 100_000
 
+// MaxMergedFields replaces MaxFields in Restore, because concurrent changes can together exceed that.
+const MaxMergedFields = 10 * MaxFields
+
+const objectUsage = `a merge bucket accepts only JSON objects, such as {"a":1}`
+
 // Errors of Put and Patch. The document is unchanged after each of them.
 var (
 	// ErrInvalid means that a value or a patch is not a valid JSON object.
@@ -52,10 +57,30 @@ var (
 
 // Put removes the changes that the clock covered contains, and then assigns the fields of value, a JSON
 // object. If value is nil, it only removes. Concurrent changes are kept.
-func (d *Document) Put(version Version, value []byte, covered vclock.Clock) (err error) {
+func (d *Document) Put(version Version, value []byte, covered vclock.Clock) error {
+	return d.put(version, value, covered, MaxFields)
+}
+
+// Restore is Put for a value that may have up to MaxMergedFields fields.
+func (d *Document) Restore(version Version, value []byte, covered vclock.Clock) error {
+	return d.put(version, value, covered, MaxMergedFields)
+}
+
+// HasTooManyFields reports whether a JSON object exceeds MaxFields. It may wait for memory; see Reserve.
+func HasTooManyFields(value []byte) bool {
+	if len(value) <= minFieldSize*MaxFields {
+		return false
+	}
+	release := Reserve(nil, value)
+	defer release()
+	_, err := parseJSONObject(value, objectUsage, MaxFields)
+	return errors.Is(err, ErrTooManyFields)
+}
+
+func (d *Document) put(version Version, value []byte, covered vclock.Clock, maxFields int) (err error) {
 	var object jsonValue
 	if value != nil {
-		object, err = parseJSONObject(value, `a merge bucket accepts only JSON objects, such as {"a":1}`)
+		object, err = parseJSONObject(value, objectUsage, maxFields)
 		if err != nil {
 			return err
 		}
@@ -68,7 +93,7 @@ func (d *Document) Put(version Version, value []byte, covered vclock.Clock) (err
 	if value != nil {
 		root = root.assign(version, object)
 	}
-	if err := d.setRoot(root); err != nil {
+	if err := d.setRoot(root, max(MaxFields, object.countFields())); err != nil {
 		return err
 	}
 	d.removeCoveredExpired(version, covered)
@@ -131,17 +156,17 @@ func (d *Document) applyPatch(version Version, parsedPatch jsonValue) error {
 	if err != nil {
 		return err
 	}
-	if err := d.setRoot(root); err != nil {
+	if err := d.setRoot(root, MaxFields); err != nil {
 		return err
 	}
 	d.expired.root = d.expired.root.removePatched(version, parsedPatch)
 	return nil
 }
 
-// setRoot stores the result of a change, unless it exceeds MaxFields. A document that already exceeds
+// setRoot stores the result of a change, unless it exceeds maxFields. A document that already exceeds
 // the limit, because several nodes added fields concurrently, may be changed but must not grow.
-func (d *Document) setRoot(root field) error {
-	if n := root.countFields(); n > MaxFields && n > d.root.countFields() {
+func (d *Document) setRoot(root field, maxFields int) error {
+	if n := root.countFields(); n > maxFields && n > d.root.countFields() {
 		return ErrTooManyFields
 	}
 	d.root = root

@@ -16,8 +16,17 @@ type jsonValue struct {
 	children map[string]jsonValue // the fields of an object; nil for other types
 }
 
-// parseJSONObject parses a JSON object. usage is the explanation in the error for other JSON types.
-func parseJSONObject(text []byte, usage string) (jsonValue, error) {
+// countFields returns the number of descendants.
+func (p *jsonValue) countFields() (n int) {
+	for _, child := range p.children {
+		n += 1 + child.countFields()
+	}
+	return n
+}
+
+// parseJSONObject parses a JSON object with at most fieldsLeft fields.
+// usage is the explanation in the error for other JSON types.
+func parseJSONObject(text []byte, usage string, fieldsLeft int) (jsonValue, error) {
 	text = bytes.TrimSpace(text)
 	if len(text) == 0 || text[0] != '{' {
 		return jsonValue{}, fmt.Errorf("%w: %s", ErrInvalid, usage)
@@ -25,7 +34,6 @@ func parseJSONObject(text []byte, usage string) (jsonValue, error) {
 	if err := json.Unmarshal(text, new(json.RawMessage)); err != nil {
 		return jsonValue{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	fieldsLeft := MaxFields
 	p, _, err := parseNextValue(text, 0, &fieldsLeft)
 	return p, err
 }

@@ -67,8 +67,8 @@ func (r *Reader) parseExported(object []byte) (Record, error) {
 	for _, value := range rec.Values {
 		size += len(value.Data)
 	}
-	if size > api.MaxObjectBytes {
-		return Record{}, fmt.Errorf("the values have %d bytes, but a key can hold at most %s", size, humanize.Bytes(api.MaxObjectBytes))
+	if size > api.MaxMergedBytes {
+		return Record{}, fmt.Errorf("the values have %d bytes, but a key can hold at most %s", size, humanize.Bytes(api.MaxMergedBytes))
 	}
 	return rec, nil
 }
@@ -130,8 +130,8 @@ func (r *Reader) parseSiblings(list []byte) (values []api.Value, err error) {
 		return nil, fmt.Errorf(`"values" is not an array: use %s to store each whole line as a value`, r.options.Terms.KeyField)
 	}
 	for object := range api.ArrayElements(list) {
-		if len(values) == api.MaxVersions {
-			return nil, fmt.Errorf("a key has at most %d versions: merge them", api.MaxVersions)
+		if len(values) == api.MaxMergedVersions {
+			return nil, fmt.Errorf("a key has at most %d versions: merge them", api.MaxMergedVersions)
 		}
 		found, err := r.knownFields(object, versionFields)
 		if err != nil {

@@ -15,16 +15,16 @@ func TestTooManyVersionsAreNotDecoded(t *testing.T) {
 	values := func(count int) string {
 		return `"values":[` + strings.Repeat(`{"value":1}, `, count-1) + `{"value":1}]}`
 	}
-	rec, err := readOne(t, `{"key":"k",`+values(api.MaxVersions))
+	rec, err := readOne(t, `{"key":"k",`+values(api.MaxMergedVersions))
 	require.NoError(t, err)
-	assert.Len(t, rec.Values, api.MaxVersions)
+	assert.Len(t, rec.Values, api.MaxMergedVersions)
 
-	_, err = readOne(t, `{"key":"k",`+values(api.MaxVersions+1))
-	assert.ErrorContains(t, err, "at most 100 versions")
+	_, err = readOne(t, `{"key":"k",`+values(api.MaxMergedVersions+1))
+	assert.ErrorContains(t, err, "at most 10000 versions")
 
 	var operation api.Operation
-	err = operation.UnmarshalJSON([]byte(`{"restore":"k",` + values(api.MaxVersions+1)))
-	assert.ErrorContains(t, err, "at most 100 versions")
+	err = operation.UnmarshalJSON([]byte(`{"restore":"k",` + values(api.MaxMergedVersions+1)))
+	assert.ErrorContains(t, err, "at most 10000 versions")
 	assert.Empty(t, operation.Restore)
 }
 

@@ -46,6 +46,7 @@ type Options struct {
 	// MaxValue is the size limit of a value in bytes, or 0 if it is unknown. With KeyFields, longer
 	// records are refused without being held in memory.
 	MaxValue      int
+	MaxExported   int    // the length of a record without KeyFields, in bytes; 0 means api.MaxRestoreBytes
 	MaxZstdWindow uint64 // in bytes
 	Terms         Terms
 }
@@ -121,7 +122,7 @@ func NewReader(in io.Reader, options Options) (*Reader, error) {
 		return nil, err
 	}
 
-	limit := maxRecord
+	limit := cmp.Or(options.MaxExported, maxRecord)
 	if len(options.KeyFields) > 0 && keys.table == nil {
 		limit = cmp.Or(options.MaxValue, maxRecord)
 	} else if len(options.KeyFields) > 0 {
@@ -132,7 +133,7 @@ func NewReader(in io.Reader, options Options) (*Reader, error) {
 	case options.Format.hasColumns():
 		r.documents = newCSVReader(s, limit, options, keys)
 	case options.Format == JSON || s.beginsLikeDocument():
-		r.documents = &valueReader{source: s, limit: min(maxIndentation*limit, maxRecord), terms: options.Terms}
+		r.documents = &valueReader{source: s, limit: max(limit, min(maxIndentation*limit, maxRecord)), terms: options.Terms}
 	default:
 		r.documents = &lineReader{source: s, limit: limit, terms: options.Terms}
 	}
