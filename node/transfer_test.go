@@ -189,6 +189,35 @@ func TestRestoreBeyondMaxValue(t *testing.T) {
 	})
 }
 
+func TestKeysThatAMergeTookPastALimitAreTransferred(t *testing.T) {
+	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
+		a.createBucket("counters", mergeSettings)
+		a.ok("n1", http.MethodPatch, "kv/counters/k?w=all", `{"n":{"$add":9223372036854775800}}`)
+		a.do("split n1 n2 / n3", "wait 15s")
+		for _, node := range []string{"n1", "n3"} {
+			a.ok(node, http.MethodPatch, "kv/counters/k?w=1", `{"n":{"$add":5}}`)
+			for i := range 60 {
+				a.ok(node, http.MethodPut, "kv/siblings/k?w=1", fmt.Sprint(node, i), "Rondo-Context", "none")
+			}
+		}
+		a.do("heal", "wait 60s")
+
+		place := a.backUp()
+		file := filepath.Join(a.s.dir, "lines")
+		a.createBucket("counters-imported", mergeSettings)
+		for _, bucket := range []string{"siblings", "counters"} {
+			a.rondo(shell.ExitOK, "restored 1 key", "restore", place, "--bucket", bucket, "--as", bucket+"-restored")
+			a.rondo(shell.ExitOK, "copied 1 key", "copy", bucket, bucket+"-copied")
+			a.rondo(shell.ExitOK, "exported 1 key", "export", bucket, file)
+			a.rondo(shell.ExitOK, "imported 1 record", "import", bucket+"-imported", file)
+		}
+		for _, suffix := range []string{"", "-restored", "-copied", "-imported"} {
+			assert.Len(t, a.ok("n2", http.MethodGet, "kv/siblings"+suffix+"/k", "").Values, 120, suffix)
+			a.wantValue("n2", "kv/counters"+suffix+"/k", `{"n":9223372036854775810}`)
+		}
+	})
+}
+
 func TestRestoreKeepsFencingAndIdempotency(t *testing.T) {
 	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
 		const add = `{"n":{"$add":1}}`

@@ -68,10 +68,11 @@ func cluster(t testing.TB) string {
 	t.Helper()
 	var nodes []*node.Node
 	var seed []string
+	backups := t.TempDir()
 	for _, name := range []string{"n1", "n2", "n3"} {
 		n, err := node.New(node.Config{
 			Data: filepath.Join(t.TempDir(), name), Name: name, Cluster: "verify",
-			HTTP: "127.0.0.1:0",
+			HTTP: "127.0.0.1:0", BackupTo: backups, BackupInterval: -1,
 			Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seed, Founders: []string{"n1", "n2", "n3"}, Cache: 1 << 20,
 		}, slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
