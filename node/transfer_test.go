@@ -211,8 +211,11 @@ func TestKeysThatAMergeTookPastALimitAreTransferred(t *testing.T) {
 			a.rondo(shell.ExitOK, "exported 1 key", "export", bucket, file)
 			a.rondo(shell.ExitOK, "imported 1 record", "import", bucket+"-imported", file)
 		}
+		merged := a.rondo(shell.ExitOK, "exported 1 key", "export", "siblings")
+		merged, _, _ = strings.Cut(merged, "\n")
+		assert.Equal(t, 120, strings.Count(merged, `"value":`))
 		for _, suffix := range []string{"", "-restored", "-copied", "-imported"} {
-			assert.Len(t, a.ok("n2", http.MethodGet, "kv/siblings"+suffix+"/k", "").Values, 120, suffix)
+			a.rondo(shell.ExitOK, merged, "export", "siblings"+suffix)
 			a.wantValue("n2", "kv/counters"+suffix+"/k", `{"n":9223372036854775810}`)
 		}
 	})
