@@ -127,6 +127,9 @@ func (s *shapeTest) object(at string, shape reflect.Type, schemas ...*openapi3.S
 		if len(schemas) == 1 && required[name] > 0 && shape != reflect.TypeFor[api.Bucket]() {
 			assert.NotEqual(s.t, "omitempty", options, "%s: %s.%s may leave %q out, which is required", at, shape, field.Name, name)
 		}
+		if options == "string" { // a number in quotes
+			field.Type = reflect.TypeFor[string]()
+		}
 		s.member(at+"."+name, field.Type, member)
 	}
 	for name := range members {
