@@ -75,8 +75,8 @@ func TestProvisioningByAllNodesAtOnce(t *testing.T) {
 		}
 		require.NoError(t, a.s.form())
 		for _, h := range a.s.hosts {
-			assert.JSONEq(t, `{"name":"admin","grants":["admin"]}`, a.whoAmI(h.name, "admin").Body)
-			assert.JSONEq(t, `{"name":"intern","grants":["read carts","read orders"]}`, a.whoAmI(h.name, "intern").Body)
+			a.wantFields(a.whoAmI(h.name, "admin"), `{"name":"admin","grants":["admin"]}`)
+			a.wantFields(a.whoAmI(h.name, "intern"), `{"name":"intern","grants":["read carts","read orders"]}`)
 			for bucket, want := range map[string]string{"orders": "linearizable", "pages": "merge", "carts": "lww"} {
 				assert.Contains(t, a.ok(h.name, http.MethodGet, "buckets/"+bucket, "").Body, want)
 			}
@@ -106,7 +106,7 @@ func TestProvisioningKeepsLaterChanges(t *testing.T) {
 
 		assert.Equal(t, http.StatusUnauthorized, a.whoAmI("n3", "intern").Status)
 		assert.Equal(t, http.StatusUnauthorized, a.whoAmI("n3", "admin").Status)
-		assert.JSONEq(t, `{"name":"shop","grants":["write carts","write sessions"]}`, a.whoAmI("n3", "shop").Body)
+		a.wantFields(a.whoAmI("n3", "shop"), `{"name":"shop","grants":["write carts","write sessions"]}`)
 		configured := a.s.hosts[2].running().buckets.All()
 		assert.Contains(t, configured, "pages", "a bucket that the second file lacks")
 		for _, bucket := range []string{"orders", "sessions", "carts"} {
@@ -157,13 +157,13 @@ func TestSharedPasswordIsAWarning(t *testing.T) {
 		a.ok("n1", http.MethodPost, "users/shop", fmt.Sprintf(`{"grants":["read a"],"password_hash":"%x"}`, hash))
 		a.reprovision(a.s.hosts[0], "users: {api: {password_file: shop, grants: [write a]}, intern: {password_file: intern, grants: [read a]}}")
 		a.wantPage("n2", "/v1/cluster/health", "user api would have the same password as user shop")
-		assert.JSONEq(t, `{"name":"shop","grants":["read a"]}`, a.whoAmI("n2", "shop").Body)
+		a.wantFields(a.whoAmI("n2", "shop"), `{"name":"shop","grants":["read a"]}`)
 		assert.Equal(t, http.StatusOK, a.whoAmI("n2", "intern").Status)
 
 		// Follow the advice.
 		a.ok("n2", http.MethodDelete, "users/shop", "")
 		a.do("wait 6s")
-		assert.JSONEq(t, `{"name":"api","grants":["write a"]}`, a.whoAmI("n2", "shop").Body)
+		a.wantFields(a.whoAmI("n2", "shop"), `{"name":"api","grants":["write a"]}`)
 		a.wantNoProvisioningWarning()
 	})
 }
