@@ -74,6 +74,7 @@ type goldenFacts struct {
 	HasTransaction   bool   // it is committed, and still has locks on registers/from and registers/to
 	HasInheritedKeys bool   // the third backups inherit keys from the second
 	HasKeptBackup    bool   // the first backups are kept until goldenKeepUntil
+	HasRedo          bool   // the backup in "redo" has the key b/k only in a redo range, which also deletes a/k
 	ResumeToken      string // of the bucket b, from before a key has expired
 
 	dir string // of the release
@@ -411,6 +412,12 @@ func checkGoldenBackups(a *apiTest, facts *goldenFacts) {
 	}
 	a.wantGoldenRestore(facts, plain)
 	a.target().wantGoldenRestore(facts, encrypted, "--identity", filepath.Join(dir, "key.txt"))
+
+	if facts.HasRedo {
+		a.rondo(shell.ExitOK, "restored 1 key", "restore", filepath.Join(dir, "redo"))
+		a.wantVersions("n1", "a/k", "404 key_not_found")
+		a.wantVersions("n1", "b/k", "application/json 1")
+	}
 
 	a.createBucket("imported-registers", linearizableSettings)
 	for _, bucket := range goldenExports {

@@ -49,6 +49,8 @@ func writeGoldenCluster(a *apiTest, output string) {
 	w.backupKey = publicKey
 	golden.WriteFile(t, filepath.Join(w.backups, "key.txt"), golden.ReadFile(t, keyFile))
 
+	w.backUpDuringTransaction()
+
 	a.s.realFiles = true
 	a.s.adjustTxns = func(_ *simHost, c *txn.Config) { c.Registers = tappedRegisters{c.Registers, &w.txnMessages} }
 	a.do("secret", "cluster 3 spare=1")
@@ -197,6 +199,22 @@ func (w *goldenWriter) backUpOneChange() {
 	w.put("dropped/new", "2")
 	w.backUpTwice("incremental: ")
 	w.facts.HasInheritedKeys = true
+}
+
+// backUpDuringTransaction makes a backup of another cluster, in which a redo range moves a/k to b/k.
+func (w *goldenWriter) backUpDuringTransaction() {
+	b := &backupTest{apiTest: w.target(), location: newSimLocation()}
+	b.createBucket("a", linearizableSettings)
+	b.createBucket("b", linearizableSettings)
+	b.put("a/k", "1")
+	b.afterPages = []func(){func() {}, func() {
+		b.ok("n1", http.MethodPost, "txn", `[{"bucket":"a","delete":"k"},{"bucket":"b","put":"k","value":1}]`)
+	}}
+	b.backUp()
+	for name, content := range b.location.files {
+		golden.WriteFile(w.t, filepath.Join(w.backups, "redo", name), content)
+	}
+	w.facts.HasRedo = true
 }
 
 // writeChangeLog leaves a token, and an expiry after it.
