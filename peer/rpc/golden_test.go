@@ -5,7 +5,10 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/golden"
+	"github.com/rondodb/rondo/peer"
 )
 
 // Other releases read and write these encodings; see package golden.
@@ -17,6 +20,12 @@ func TestGoldenSamples(t *testing.T) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(methods)) {
 		samples = append(samples, golden.Constant("ID and op of "+id.String(), []any{id, methods[id].op}))
+	}
+	// Older nodes still give these IDs their former meanings.
+	for i, retired := range []string{"pause_begin", "pause_renew", "pause_end"} {
+		id := ID(44 + i)
+		assert.NotContains(t, methods, id)
+		samples = append(samples, golden.Constant("ID and op of "+retired, []any{id, peer.OpControl}))
 	}
 	golden.Check(t, samples...)
 }
