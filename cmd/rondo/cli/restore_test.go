@@ -26,19 +26,71 @@ func backupOfOneKey(t *testing.T, expires time.Time) string {
 
 func addBackupOfOneKey(t *testing.T, place string, expires time.Time) {
 	t.Helper()
-	lineage := func(context.Context) (*api.Lineage, error) { return &api.Lineage{Cluster: "c"}, nil }
+	addBackup(t, place, "c", func(w *backup.Writer) {
+		require.NoError(t, w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}, PasswordHash: "saved"}}))
+		value := api.Value{Data: []byte("1"), ContentType: "application/json", Expires: expires}
+		require.NoError(t, w.Add(t.Context(), "k", []api.Value{value}))
+	})
+}
+
+// addBackup writes a backup of a cluster, in which fill adds to the bucket b.
+func addBackup(t *testing.T, place, cluster string, fill func(*backup.Writer)) {
+	t.Helper()
+	lineage := func(context.Context) (*api.Lineage, error) { return &api.Lineage{Cluster: cluster}, nil }
 	location, err := backup.OpenLocation(t.Context(), store.Dir(place), backup.LocationOptions{Lineage: lineage})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, location.Close(t.Context())) }()
 	require.NoError(t, location.Claim(t.Context()))
 	w, err := location.NewWriter(t.Context(), backup.Recipients{})
 	require.NoError(t, err)
-	require.NoError(t, w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}, PasswordHash: "saved"}}))
 	w.BeginBucket("b", api.DefaultBucket)
-	value := api.Value{Data: []byte("1"), ContentType: "application/json", Expires: expires}
-	require.NoError(t, w.Add(t.Context(), "k", []api.Value{value}))
+	fill(w)
 	_, err = w.Close(t.Context())
 	require.NoError(t, err)
+}
+
+func jsonValue(text string) []api.Value {
+	return []api.Value{{Data: []byte(text), ContentType: "application/json"}}
+}
+
+func TestNarrowRestoreSeesRedoLog(t *testing.T) {
+	place := t.TempDir()
+	addBackup(t, place, "c", func(w *backup.Writer) {
+		require.NoError(t, w.Add(t.Context(), "changed", jsonValue("1")))
+		require.NoError(t, w.Add(t.Context(), "deleted", jsonValue("1")))
+		require.NoError(t, w.AddRedo(t.Context(), "b", "changed", jsonValue("2")))
+		require.NoError(t, w.AddRedo(t.Context(), "b", "created", jsonValue("3")))
+		require.NoError(t, w.AddRedo(t.Context(), "b", "deleted", nil))
+	})
+	for _, selection := range [][]string{{"--key", "changed", "--key", "created"}, {"--changed-since", "1h"}} {
+		f := newFake(t)
+		stdout, stderr, code := rondo(t, f, "", append([]string{"restore", place, "--bucket", "b"}, selection...)...)
+		require.Equal(t, shell.ExitOK, code, stderr)
+		assert.Contains(t, stdout, "restored 2 keys")
+		assert.Equal(t, "2", string(f.value(t, "b", "changed")))
+		assert.Equal(t, "3", string(f.value(t, "b", "created")))
+	}
+	_, stderr, code := rondo(t, newFake(t), "", "restore", place, "--bucket", "b", "--key", "deleted")
+	assert.Equal(t, shell.ExitNotFound, code, stderr)
+}
+
+func TestRestoreWithoutAdminWritesKeysAndFailsForUsers(t *testing.T) {
+	place := t.TempDir()
+	addBackup(t, place, "other", func(w *backup.Writer) {
+		require.NoError(t, w.AddSealedUsers(t.Context(), api.SealedUsers{Sealed: []byte("sealed")}))
+		require.NoError(t, w.Add(t.Context(), "k", jsonValue("1")))
+	})
+	f := newFake(t)
+	f.refuse = func(r *http.Request) (int, string) {
+		if r.URL.Path == "/v1/users" {
+			return http.StatusForbidden, "permission_denied"
+		}
+		return 0, ""
+	}
+	_, stderr, code := rondo(t, f, "", "restore", place)
+	assert.NotEqual(t, shell.ExitOK, code)
+	assert.Contains(t, stderr, "the users were not restored: only an admin")
+	assert.Equal(t, "1", string(f.value(t, "b", "k")))
 }
 
 func TestRefusedUserDoesNotStopRestore(t *testing.T) {
