@@ -18,6 +18,10 @@ const maxColumns = 1 << 15
 // maxTitleRows is how many rows may precede the header, besides empty ones.
 const maxTitleRows = 100
 
+// maxTableLikeRows is how many rows directly above the header may have as many filled cells as it has. More
+// are probably data, and the header is a row with a value such as "ID" for Idaho.
+const maxTableLikeRows = 2
+
 // csvReader reads the rows of CSV or TSV as JSON objects.
 type csvReader struct {
 	*source
@@ -27,6 +31,7 @@ type csvReader struct {
 
 	delimiters string // the candidates; only one once the header is known
 	header     *header
+	headerLine int64
 	isSpaced   bool // the header has a space after each delimiter
 	afterCR    bool // the last row has ended with CR, which may be the first half of CRLF
 
@@ -60,7 +65,14 @@ func (r *csvReader) next(ctx context.Context, memory *budget.Reservation) (docum
 	if err != nil {
 		return document{}, err
 	}
-	text, err := r.convert(row)
+	cells, err := r.cellsOf(row)
+	if err != nil {
+		return document{}, &RecordError{row.line, err}
+	}
+	if r.header.isRivaledBy(cells, row.followsBlank) && hasKeyColumns(cells, r.options) {
+		return document{}, invalidAt(row.line, fmt.Errorf("this row looks like a header, but differs from the one on line %d: remove that if it is a title, or save each table as a file", r.headerLine))
+	}
+	text, err := r.header.object(cells, r.limit)
 	if err != nil {
 		return document{}, &RecordError{row.line, err}
 	}
@@ -70,6 +82,7 @@ func (r *csvReader) next(ctx context.Context, memory *budget.Reservation) (docum
 // findHeader reads up to the first row that has the key's columns with one of the delimiters.
 func (r *csvReader) findHeader(ctx context.Context, memory *budget.Reservation) error {
 	var first row
+	runs := map[rune]rowRun{}
 	for range maxTitleRows + 1 {
 		row, err := r.readRow(ctx, memory)
 		if err == io.EOF && first.line > 0 {
@@ -78,7 +91,7 @@ func (r *csvReader) findHeader(ctx context.Context, memory *budget.Reservation) 
 		if err != nil {
 			return err
 		}
-		names, delimiter, err := r.splitHeader(row)
+		names, delimiter, err := r.splitHeader(row, runs)
 		memory.Release()
 		if err != nil {
 			return &RecordError{row.line, err}
@@ -91,6 +104,10 @@ func (r *csvReader) findHeader(ctx context.Context, memory *budget.Reservation) 
 			continue
 		}
 
+		if err := r.checkHeader(row, runs[delimiter]); err != nil {
+			return &RecordError{row.line, err}
+		}
+		r.headerLine = row.line
 		r.delimiters = string(delimiter)
 		r.isSpaced = hasSpacedDelimiters(row.text, r.delimiters)
 		r.header, err = newHeader(names, delimiter, r.options, r.keys)
@@ -102,14 +119,44 @@ func (r *csvReader) findHeader(ctx context.Context, memory *budget.Reservation) 
 	return &RecordError{first.line, fmt.Errorf("found no header with the column %q of %s; the input begins with %q", strings.Join(r.options.KeyFields, `" and "`), r.options.Terms.KeyField, first.text)}
 }
 
+// checkHeader refuses a header that would hide rows of data. run ends with it.
+func (r *csvReader) checkHeader(row row, run rowRun) error {
+	switch {
+	case run.filled > 1 && run.rows-1 > maxTableLikeRows:
+		return fmt.Errorf("this is the first row with the columns of %s, but the rows above it look like data: name a column of the real header or, if they are titles, put an empty row below them", r.options.Terms.KeyField)
+	case row.hasStrayQuote && bytes.ContainsAny(row.text, "\r\n"):
+		return errors.New("a quote in the header is not closed, so it joins the rows below: close or remove it")
+	case !row.hasEnding:
+		return errors.New("the input ends within its header: it is truncated, or has lost its line breaks, as with curl -d in place of --data-binary")
+	}
+	return nil
+}
+
+// rowRun is a sequence of adjacent rows with the same number of filled cells.
+type rowRun struct{ rows, filled int }
+
+func (run rowRun) add(cells []string, followsBlank bool) rowRun {
+	filled := 0
+	for _, cell := range cells {
+		if cell != "" {
+			filled++
+		}
+	}
+	if followsBlank || filled != run.filled {
+		return rowRun{1, filled}
+	}
+	return rowRun{run.rows + 1, filled}
+}
+
 // splitHeader returns the names in a row, or nil if it is not the header. If several delimiters yield the
-// key's columns, the one that yields the most names wins.
-func (r *csvReader) splitHeader(row row) (names []string, delimiter rune, err error) {
+// key's columns, the one that yields the most names wins. It adds the row to the run of each delimiter.
+func (r *csvReader) splitHeader(row row, runs map[rune]rowRun) (names []string, delimiter rune, err error) {
 	for _, candidate := range r.delimiters {
 		cells, err := r.split(row.text, candidate)
 		if err != nil {
 			return nil, 0, err
 		}
+		runs[candidate] = runs[candidate].add(cells, row.followsBlank)
 		if len(cells) > len(names) && hasKeyColumns(cells, r.options) {
 			names = trimNames(cells)
 			delimiter = candidate
@@ -123,11 +170,13 @@ type row struct {
 	line          int64
 	text          []byte
 	hasStrayQuote bool
+	hasEnding     bool
+	followsBlank  bool
 }
 
 // readRow returns the next row that is not empty.
 func (r *csvReader) readRow(ctx context.Context, memory *budget.Reservation) (row, error) {
-	for {
+	for followsBlank := false; ; followsBlank = true {
 		if err := r.finishLineEnding(ctx); err != nil {
 			return row{}, err
 		}
@@ -147,7 +196,7 @@ func (r *csvReader) readRow(ctx context.Context, memory *budget.Reservation) (ro
 			return row{}, &RecordError{line, err}
 		}
 		if scanner.hasContent {
-			return row{line, bytes.TrimRight(text, "\r\n"), scanner.hasStrayQuote}, nil
+			return row{line, bytes.TrimRight(text, "\r\n"), scanner.hasStrayQuote, scanner.ending != 0, followsBlank}, nil
 		}
 		r.blank++
 		memory.Release()
@@ -185,25 +234,21 @@ func (r *csvReader) split(text []byte, delimiter rune) ([]string, error) {
 	return cells, err
 }
 
-// convert returns a row below the header as a JSON object.
-func (r *csvReader) convert(row row) ([]byte, error) {
+// cellsOf is split for a row below the header.
+func (r *csvReader) cellsOf(row row) ([]string, error) {
 	// Many programs write TSV without any quoting, so a quote may be part of the text.
 	mayBeUnquoted := r.options.Format == TSV && r.delimiters == "\t"
 	isMultiline := bytes.IndexByte(row.text, '\n') >= 0
 	switch {
 	case row.hasStrayQuote && mayBeUnquoted && !isMultiline:
-		return r.header.object(strings.Split(string(row.text), "\t"), r.limit)
+		return strings.Split(string(row.text), "\t"), nil
 	case row.hasStrayQuote:
-		return nil, fmt.Errorf("a cell has text outside its quotes, in the row that ends on line %d: put quotes around the whole cell, and double those inside it", row.line+int64(bytes.Count(row.text, []byte("\n"))))
+		return nil, fmt.Errorf("a cell has text outside its quotes, in the row that ends on line %d: put quotes around the whole cell, including any spaces, and double those inside it", row.line+int64(bytes.Count(row.text, []byte("\n"))))
 	case mayBeUnquoted && isMultiline && isRowOnEachLine(row.text, len(r.header.columns)):
 		return nil, fmt.Errorf("quotes join lines that could each be a row: if they belong to the text, put quotes around their cells and double them; otherwise set %s to csv", r.options.Terms.Format)
 	}
 	r.parser.TrimLeadingSpace = r.isSpaced && hasSpacedDelimiters(row.text, r.delimiters)
-	cells, err := r.split(row.text, rune(r.delimiters[0]))
-	if err != nil {
-		return nil, err
-	}
-	return r.header.object(cells, r.limit)
+	return r.split(row.text, rune(r.delimiters[0]))
 }
 
 // hasSpacedDelimiters reports whether a row was typed like "a, b, c". If the header was too, the spaces are

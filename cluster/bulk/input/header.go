@@ -32,21 +32,23 @@ type column struct {
 // header turns the cells of a row into a JSON object.
 type header struct {
 	columns   []column
-	names     []string // as in the file, without the spaces around them
-	namesSize int      // of the JSON of an object, without its cells
+	names     []string        // as in the file, without the spaces around them
+	folded    map[string]bool // the names after foldName
+	namesSize int             // of the JSON of an object, without its cells
 	delimiter rune
 	terms     Terms
 }
 
 // newHeader applies the options to the names of the columns, and tells keys how the key's are spelled.
 func newHeader(names []string, delimiter rune, options Options, keys *keyFinder) (*header, error) {
-	h := &header{names: names, delimiter: delimiter, terms: options.Terms}
+	h := &header{names: names, folded: map[string]bool{}, delimiter: delimiter, terms: options.Terms}
 	seen := map[string]bool{}
 	for _, name := range names {
 		if seen[name] && name != "" {
 			return nil, fmt.Errorf("the header has two columns %.100q: rename one", name)
 		}
 		seen[name] = true
+		h.folded[foldName(name)] = true
 		h.columns = append(h.columns, column{name: name})
 		h.namesSize += len(name) + len(`{"":""}`)
 	}
@@ -150,12 +152,29 @@ func hasKeyColumns(cells []string, options Options) bool {
 	})
 }
 
+// isRepeatedBy reports whether a row is the header again, as where files were concatenated.
+func (h *header) isRepeatedBy(cells []string) bool {
+	return slices.EqualFunc(cells, h.names, func(cell, name string) bool { return trimName(cell) == name })
+}
+
+// isRivaledBy reports whether a row is a different header, provided that it has the key's columns. That alone
+// proves nothing, because "ID" can be a value.
+func (h *header) isRivaledBy(cells []string, followsBlank bool) bool {
+	isNoName := func(cell string) bool { return !h.folded[foldName(trimName(cell))] }
+	hasSameNames := len(cells) > 1 && !slices.ContainsFunc(cells, isNoName)
+	return (followsBlank || len(cells) != len(h.names) || hasSameNames) && !h.isRepeatedBy(cells)
+}
+
 // object returns the JSON for the cells of a row, which may have up to limit bytes.
 func (h *header) object(cells []string, limit int) ([]byte, error) {
 	if len(cells) != len(h.columns) {
-		return nil, fmt.Errorf("the row has %s, but the header has %d: add the missing ones, or put quotes around those that contain %q, such as numbers with a decimal comma", humanize.Plural(len(cells), "cell"), len(h.columns), h.delimiter)
+		advice := "add the missing ones"
+		if len(cells) == len(h.columns)+1 && cells[len(cells)-1] == "" {
+			advice = "end the header with a delimiter too"
+		}
+		return nil, fmt.Errorf("the row has %s, but the header has %d: %s, or put quotes around those that contain %q, such as numbers with a decimal comma", humanize.Plural(len(cells), "cell"), len(h.columns), advice, h.delimiter)
 	}
-	if slices.EqualFunc(cells, h.names, func(cell, name string) bool { return trimName(cell) == name }) {
+	if h.isRepeatedBy(cells) {
 		return nil, errors.New("the row repeats the header: remove it")
 	}
 

@@ -97,8 +97,10 @@ func (f keyField) textIn(object []byte) (string, error) {
 	case raw == nil && exportedItem(object) != nil:
 		return "", errNeedsTable
 	case raw == nil:
-		return "", fmt.Errorf("no field %q", f.name)
-	case raw[0] == '{' || raw[0] == '[' || string(raw) == "null":
+		return "", fmt.Errorf("no field %q%s", f.name, listFields("; the record has ", "", object))
+	case raw[0] == '{':
+		return "", fmt.Errorf("field %q is not a string or a number%s", f.name, listFields("; it has ", f.name+".", raw))
+	case raw[0] == '[' || string(raw) == "null":
 		return "", fmt.Errorf("field %q is not a string or a number", f.name)
 	case len(raw) > maxFieldText:
 		return "", longFieldError(f.name, raw)
@@ -114,6 +116,19 @@ func (f keyField) textIn(object []byte) (string, error) {
 		return "", fmt.Errorf("field %q is empty", f.name)
 	}
 	return string(key), nil
+}
+
+// listFields returns lead and the first names in an object, each with a prefix, or "" if it has none.
+func listFields(lead, prefix string, object []byte) (list string) {
+	const enough = 200 // bytes
+	for name := range api.ObjectFields(object) {
+		if len(list) > enough {
+			return list + ", …"
+		}
+		list += fmt.Sprintf("%s%.100q", lead, prefix+name)
+		lead = ", "
+	}
+	return list
 }
 
 // fieldOf returns a field of valid JSON, or nil. A map of all fields could take many times its memory.

@@ -105,6 +105,9 @@ type Reader struct {
 	source    *source
 	documents documentReader
 	keys      *keyFinder
+
+	records  int64 // so far, including the invalid ones
+	lastLine int64 // of the last of them
 }
 
 // NewReader returns a reader for an input that may be compressed. It reads the first bytes. It returns
@@ -174,6 +177,20 @@ func (r *Reader) Blank() int64 { return r.source.blank }
 // It adds a record of more than LargeRecord bytes to memory while that arrives, which may block. The caller
 // releases memory, also after an error. memory may be nil.
 func (r *Reader) Next(ctx context.Context, memory *budget.Reservation) (Record, error) {
+	rec, err := r.next(ctx, memory)
+	r.records++
+	line := rec.Line
+	if failure, ok := errors.AsType[*RecordError](err); ok {
+		line = failure.Line
+		if line == r.lastLine { // an array can be one line
+			failure.Err = fmt.Errorf("%w (record %d of the file)", failure.Err, r.records)
+		}
+	}
+	r.lastLine = line
+	return rec, err
+}
+
+func (r *Reader) next(ctx context.Context, memory *budget.Reservation) (Record, error) {
 	doc, err := r.documents.next(ctx, memory)
 	if err != nil {
 		return Record{}, err

@@ -137,6 +137,7 @@ func TestAmbiguousSpreadsheetsNameCauseAndLine(t *testing.T) {
 		"id,a\r1,caf\xe9\r":         "line 2: the text is not UTF-8",
 		"i\x00d\x00\n\x001\x00":     "stop: line 1: the text is not UTF-8",
 		"id,a\n1,2,5\n":             "line 2: the row has 3 cells, but the header has 2",
+		"id,a\n1,2,\n":              "line 2: the row has 3 cells, but the header has 2: end the header with a delimiter",
 		"id,a\n1\n":                 "line 2: the row has 1 cell,",
 		"id,\n1,x\n":                "line 2: column 2 has the value \"x\", but no name",
 		"id,a\nid,a\n":              "line 2: the row repeats the header",
@@ -146,6 +147,29 @@ func TestAmbiguousSpreadsheetsNameCauseAndLine(t *testing.T) {
 	} {
 		wantResults(t, keyed(CSV, "id"), text, want)
 	}
+}
+
+func TestWrongHeaderIsNotTakenSilently(t *testing.T) {
+	options := keyed(CSV, "id")
+	const rival = "this row looks like a header, but differs from the one on line 1"
+	wantResults(t, options, "id,n\n1,a\nn,id\nb,2\n", "1 ", "stop: line 3: "+rival)
+	wantResults(t, options, "id,n\n1,a\n\nid,price\n2,5\n", "1 ", "stop: line 4: "+rival)
+	wantResults(t, options, "Sorted by,id\n\nid,n\n1,a\n", "stop: line 3: "+rival)
+	wantResults(t, options, "ID\nid,n\n1,a\n", "stop: line 2: "+rival)
+	wantResults(t, options, "code,state\nGA,Georgia\nHI,Hawaii\nID,Idaho\nIL,Illinois\n", "stop: line 4: this is the first row with the columns of KEY")
+	wantResults(t, options, "id,n1,a2,b", "stop: line 1: the input ends within its header")
+	wantResults(t, options, "id,\"n\n1,a\n2,\"b\"\n3,c\n", "stop: line 1: a quote in the header is not closed")
+
+	wantResults(t, options, "id,n\n")
+	wantResults(t, options, "id,state\nID,Idaho\n\nIL,Illinois\n", "ID ", "IL ")
+	wantResults(t, options, "Report,Sales\nYear,2036\nShop,eu\n\nid,n\n1,a\n", "1 ")
+	wantResults(t, options, "Sales\n2036\nShop\nid\n1\n", "1 ")
+}
+
+func TestMissingKeyIsLocatedAndExplained(t *testing.T) {
+	wantResults(t, keyed(JSON, "_id"), `[{"_id":1},{"Id":2,"n":3},{"_id":{"$oid":"a"}}]`, "1 ",
+		`line 1: no field "_id"; the record has "Id", "n" (record 2 of the file)`,
+		`line 1: field "_id" is not a string or a number; it has "_id.$oid" (record 3 of the file)`)
 }
 
 func TestTypedColumns(t *testing.T) {

@@ -66,7 +66,24 @@ func newSource(in io.Reader, zstdWindow uint64) (*source, error) {
 	if err != nil && err != io.EOF {
 		return nil, fmt.Errorf("decompress: %w", err)
 	}
-	return &source{in: bufio.NewReader(textfile.NewReader(plain))}, nil
+	return &source{in: bufio.NewReader(textfile.NewReader(&wholeUTF16{Reader: plain}))}, nil
+}
+
+// wholeUTF16 fails if UTF-16 ends with half a character, which its decoder would turn into U+FFFD.
+type wholeUTF16 struct {
+	io.Reader
+	mark []byte // the first two bytes
+	size int64
+}
+
+func (r *wholeUTF16) Read(buf []byte) (int, error) {
+	n, err := r.Reader.Read(buf)
+	r.mark = append(r.mark, buf[:min(n, 2-len(r.mark))]...)
+	r.size += int64(n)
+	if err == io.EOF && r.size%2 == 1 && textfile.HasMark(r.mark) { // the mark of UTF-8 is longer
+		err = io.ErrUnexpectedEOF
+	}
+	return n, err
 }
 
 // IsCompressed reports whether an input begins like gzip or zstd. It waits for one byte, and consumes none.

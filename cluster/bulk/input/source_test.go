@@ -34,6 +34,7 @@ func TestEncodingsAndCompression(t *testing.T) {
 		options := keyed(format, "id")
 		want := readAll(t, text, options)
 		require.Len(t, want, 2)
+		assert.Contains(t, readAll(t, little[:len(little)-1], options), "stop: unexpected EOF")
 		for _, encoded := range []string{"\ufeff" + text, little, big} {
 			assert.Equal(t, want, readAll(t, encoded, options), "%q", encoded)
 
