@@ -210,7 +210,7 @@ type JobProgress struct {
 	Restored  int64 `json:"restored,omitempty"`  // keys written
 	Skipped   int64 `json:"skipped,omitempty"`   // keys that keep another value; see Overwrite
 	Unchanged int64 `json:"unchanged,omitempty"` // keys that already had the backup's value
-	Spared    int64 `json:"spared,omitempty"`    // keys that are not known to have changed at the selected times
+	Spared    int64 `json:"spared,omitempty"`    // keys that changed outside the selected times
 	Expired   int64 `json:"expired,omitempty"`   // keys whose saved values have expired; see NoExpiry
 	Failed    int64 `json:"failed,omitempty"`    // keys that could not be written
 }

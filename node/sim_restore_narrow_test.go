@@ -45,6 +45,7 @@ func TestRestoreOfNamedKeys(t *testing.T) {
 		for _, body := range []string{
 			`{"keys":["k"]}`, `{"bucket":"b","keys":[]}`, `{"bucket":"b","keys":[""]}`, `{"bucket":"b","keys":["k"],"prefix":"k"}`,
 			`{"changed_since":"noon"}`, `{"changed_since":"2999-01-01"}`, `{"changed_since":"1m","changed_until":"2m"}`,
+			`{"bucket":"b","as":"c","changed_since":"1m"}`,
 		} {
 			assert.Equal(t, "invalid_argument", j.call("n1", http.MethodPost, restoreLatest, body).Code, body)
 		}
@@ -83,6 +84,7 @@ func TestRestoreOfKeysChangedInInterval(t *testing.T) {
 
 				backUp()
 				j.do("crash n3") // which keeps the tombstones
+				j.do("wait 10s") // a write that is forwarded to it would fail
 				since := change("before")
 				until := change("during")
 				change("after")
@@ -98,6 +100,21 @@ func TestRestoreOfKeysChangedInInterval(t *testing.T) {
 	}
 }
 
+func TestRestoreWithOnlyAnEndChoosesAnEarlierBackup(t *testing.T) {
+	startSignalHandling()
+	withJobs(t, nil, func(t *testing.T, j *jobTest) {
+		j.createBucket("b", `{"resolve":"lww"}`)
+		for _, value := range []string{"1", "2"} {
+			j.ok("n1", http.MethodPut, "kv/b/k", value)
+			j.do("wait 10s")
+			j.ok("n1", http.MethodPost, "backups?wait=1m", "")
+			j.do("wait 2s")
+		}
+		j.runRestore(`{"changed_until":"7s","overwrite":true}`)
+		j.wantValue("n1", "kv/b/k", "1")
+	})
+}
+
 func TestRestoreNamesKeysDeletedAtUnknownTimes(t *testing.T) {
 	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
 		a.ok("n1", http.MethodPut, "kv/b/k", "1")
@@ -105,7 +122,8 @@ func TestRestoreNamesKeysDeletedAtUnknownTimes(t *testing.T) {
 		a.do("wait 10s")
 		a.ok("n1", http.MethodDelete, "kv/b/k", "")
 		a.do("wait 5m")
-		a.rondo(shell.ExitOK, "b/k was deleted at an unknown time", "restore", place, "--changed-since", "1m")
+		a.rondo(shell.ExitFailure, "key k of b: it was deleted at an unknown time", "restore", place, "--changed-since", "1m")
+		a.rondo(shell.ExitFailure, "with neither the times nor --overwrite", "restore", place, "--changed-until", "1m", "--dry-run")
 		a.wantValue("n1", "kv/b/k", "404 key_not_found")
 		a.rondo(shell.ExitOK, "restored 1 key", "restore", place, "--changed-since", "1h")
 	})

@@ -95,6 +95,7 @@ func TestRestoreWithAnotherSecretFailsForUsers(t *testing.T) {
 		target.rondo(shell.ExitFailure, "a cluster secret that this cluster does not have", "restore", place)
 		target.wantValue("n1", "kv/carts/k", "1")
 		target.rondo(shell.ExitOK, "1 already present", "restore", place, "--skip-users")
+		target.rondo(shell.ExitUsage, "add --users", "restore", place, "--bucket", "carts", "--old-secret-file", j.s.secretFile)
 		target.rondo(shell.ExitOK, "created users: shop", "restore", place, "--old-secret-file", j.s.secretFile)
 		assert.Equal(t, http.StatusOK, status(target))
 	})

@@ -171,6 +171,11 @@ func (w *keyWriter) planWrite(ctx context.Context, pending pendingKeys, current 
 	if !upToDate {
 		var err error
 		isSpared, err = w.isSpared(ctx, current)
+		if errors.Is(err, errUndated) {
+			w.stats.sawUndated.Store(true)
+			w.markFailed(pending, current.Key, err)
+			return nil, nil
+		}
 		if err != nil {
 			return nil, err
 		}

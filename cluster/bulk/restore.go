@@ -47,11 +47,17 @@ func (o *RestoreOptions) Validate(terms Terms) error {
 	if o.SkipUsers && (o.Users || o.OldSecret != nil) {
 		return invalid(fmt.Errorf("%s excludes the options that restore users, such as %s", terms.SkipUsers, terms.Users))
 	}
+	if o.OldSecret != nil && !o.Users && !o.isWhole() {
+		return invalid(fmt.Errorf("a restore of only some keys creates no users: add %s, or omit the old secret", terms.Users))
+	}
 	if o.Keys != nil && (o.Bucket == "" || o.Prefix != "") {
 		return invalid(fmt.Errorf("%s needs %s, and excludes %s", terms.Key, terms.Bucket, terms.Prefix))
 	}
 	if o.Keys != nil && (len(o.Keys) == 0 || slices.Contains(o.Keys, "")) {
 		return invalid(fmt.Errorf("%s is empty, or has an empty key: perhaps a variable is not set", terms.Key))
+	}
+	if o.As != "" && o.As != o.Bucket && (o.ChangedSince != "" || o.ChangedUntil != "") {
+		return invalid(fmt.Errorf("%s excludes %s and %s, because the changes were not made in that bucket", terms.As, terms.ChangedSince, terms.ChangedUntil))
 	}
 	_, err := o.Changed(terms)
 	return err
@@ -186,7 +192,7 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 	if excluded := r.backup.ExcludedBuckets(); len(excluded) > 0 && r.options.Bucket == "" {
 		r.engine.warnf("the backup has the settings, but no keys, of the excluded %s", describeBuckets(excluded))
 	}
-	if since := r.changed.Since; !since.IsZero() && r.backup.Ended.After(since) {
+	if since := r.changed.Earliest(); !since.IsZero() && r.backup.Ended.After(since) {
 		r.engine.warnf("the backup of %s ended after %s, and cannot revert the changes that it already contains", r.backup.Name(), since.UTC().Format(time.RFC3339))
 	}
 	err = r.restoreAll(ctx)
@@ -236,7 +242,6 @@ func (r *Restore) restoreBuckets(ctx context.Context) error {
 		return err
 	}
 	defer r.warnOfExpiredKeys(writers)
-	defer r.warnOfUndatedKeys()
 	return backup.ForEachParallel(ctx, RestoreConcurrency, r.reader.RangesOfBucket(r.options.Bucket), func(keyRange *backup.Range) error {
 		return r.restoreRange(ctx, keyRange, writers)
 	})
@@ -307,6 +312,8 @@ func (r *Restore) worstFailure(ctx context.Context) error {
 	case len(r.skippedBuckets) > 0:
 		err := fmt.Errorf("%s could not be restored", humanize.Plural(len(r.skippedBuckets), "bucket"))
 		return withAdvice(err, fmt.Sprintf("if a client's write has recreated a dropped bucket, stop its clients, export the keys that you need, drop it, and restore again; otherwise restore under a new name with %s and %s, or accept the current settings with %s", terms.Bucket, terms.As, terms.KeepSettings))
+	case r.stats.sawUndated.Load():
+		return withAdvice(keysErr, fmt.Sprintf("deletes can be dated only for about a minute; to bring back all keys deleted since the backup, restore with %s %s, but with neither the times nor %s; to bring back only some, add %s and %s", terms.SelectBackup, r.backup.Name(), terms.Overwrite, terms.Bucket, terms.Key))
 	case keysErr != nil:
 		return keysErr
 	case len(r.keys.missing()) > 0:

@@ -1,7 +1,9 @@
 package bulk
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -21,6 +23,9 @@ type Interval struct{ Since, Until time.Time }
 func (i Interval) contains(t time.Time) bool {
 	return !t.Before(i.Since) && (i.Until.IsZero() || !t.After(i.Until))
 }
+
+// Earliest returns the first end that is not open, or zero. A backup can revert only changes made after it.
+func (i Interval) Earliest() time.Time { return cmp.Or(i.Since, i.Until) }
 
 // ParseTime parses a time in the format of RFC 3339, a duration before now, or a day in UTC. Only for a day
 // do the ends of the result differ. Both are zero for "".
@@ -103,7 +108,11 @@ func (s *keySelection) missing() (names []string) {
 	return names
 }
 
-// isSpared reports whether the last change of a key is not known to be in w.changed.
+// errUndated fails a key, because either guess could be wrong: it may have been deleted on purpose, or by
+// the mistake that is being undone.
+var errUndated = errors.New("it was deleted at an unknown time")
+
+// isSpared reports whether the last change of a key is outside w.changed. It may fail with errUndated.
 func (w *keyWriter) isSpared(ctx context.Context, current *api.Object) (bool, error) {
 	if w.changed == (Interval{}) {
 		return false, nil
@@ -118,8 +127,7 @@ func (w *keyWriter) isSpared(ctx context.Context, current *api.Object) (bool, er
 
 	deletedAt, err := w.readDeletionTime(ctx, current)
 	if err == nil && deletedAt.IsZero() {
-		w.stats.addUndated(w.keyName(current.Key))
-		return true, nil
+		return false, errUndated
 	}
 	return !w.changed.contains(deletedAt), err
 }
@@ -143,13 +151,6 @@ func (w *keyWriter) readDeletionTime(ctx context.Context, current *api.Object) (
 
 func (w *keyWriter) keyName(key api.Key) string { return w.bucket + "/" + humanize.Quote(string(key)) }
 
-func (r *Restore) warnOfUndatedKeys() {
-	if r.stats.undated > 0 {
-		terms := r.engine.Terms
-		r.engine.warnf("did not restore %s whose time of deletion is no longer known; restore them with %s, or all deleted keys with neither %s nor times", humanize.Plural(r.stats.undated, "deleted key"), terms.Key, terms.Overwrite)
-	}
-}
-
 // unselectedKeys describes the keys that the user may have expected. Errors and warnings must not name them,
 // because a job shows those to users who may not read keys.
 func (r *Restore) unselectedKeys() (failures []error) {
@@ -157,9 +158,6 @@ func (r *Restore) unselectedKeys() (failures []error) {
 		for _, key := range r.keys.missing() {
 			failures = append(failures, fmt.Errorf("key %s of %s is not in the backup", key, r.options.Bucket))
 		}
-	}
-	for _, name := range r.stats.undatedKeys {
-		failures = append(failures, fmt.Errorf("%s was deleted at an unknown time", name))
 	}
 	return failures
 }

@@ -19,7 +19,7 @@ type WriteCounts struct {
 	Bytes     int64 // size of their values
 	Unchanged int64 // keys that already had the wanted versions
 	Skipped   int64 // keys that had different values or were deleted meanwhile, and were not to be overwritten
-	Spared    int64 // keys that are not known to have changed at the selected times
+	Spared    int64 // keys that changed outside the selected times
 	Expired   int64 // keys whose versions have all expired, by this machine's clock
 	Failed    int64 // keys that could not be written
 }
@@ -40,12 +40,11 @@ type writeStats struct {
 
 	attemptedWrite atomic.Bool // whether any write has been sent
 	clockBehind    atomic.Bool // whether a restored revision was ahead of the cluster's clock
+	sawUndated     atomic.Bool // whether a key has failed with errUndated
 
-	mu          sync.Mutex // guards the following fields
-	failed      int64      // keys that could not be written
-	failures    []error    // the errors of the first MaxListedFailures of them
-	undated     int64      // spared keys that were deleted at an unknown time
-	undatedKeys []string   // the first MaxListedFailures of them
+	mu       sync.Mutex // guards the following fields
+	failed   int64      // keys that could not be written
+	failures []error    // the errors of the first MaxListedFailures of them
 
 	warnedAt atomic.Pointer[time.Time] // the last warning about backpressure; nil = none
 }
@@ -64,15 +63,6 @@ func (st *writeStats) addFailure(err error) {
 	st.failed++
 	if len(st.failures) < MaxListedFailures {
 		st.failures = append(st.failures, err)
-	}
-}
-
-func (st *writeStats) addUndated(key string) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	st.undated++
-	if len(st.undatedKeys) < MaxListedFailures {
-		st.undatedKeys = append(st.undatedKeys, key)
 	}
 }
 

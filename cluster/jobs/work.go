@@ -147,7 +147,7 @@ func (m *Manager) prepareRestore(ctx context.Context, engine bulk.Engine, id str
 	if err != nil {
 		return nil, nil, refusal(err)
 	}
-	if id == api.LatestBackup && !changed.Since.IsZero() {
+	if id == api.LatestBackup && !changed.Earliest().IsZero() {
 		all, err := backup.ReadPartialCatalog(ctx, m.location, func(b *backup.Backup) bool {
 			b.Ranges = nil // those of all backups may not fit in memory
 			return true
@@ -156,7 +156,7 @@ func (m *Manager) prepareRestore(ctx context.Context, engine bulk.Engine, id str
 			return nil, nil, m.locationError(err)
 		}
 		if len(all) > 0 {
-			best := all.BestToRevert(lineage, changed.Since)
+			best := all.BestToRevert(lineage, changed.Earliest())
 			id = best.ID()
 		}
 	}

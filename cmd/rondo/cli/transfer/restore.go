@@ -43,8 +43,9 @@ restored: select another backup with --at. Without --at, any unreadable manifest
 stops the command.
 
 To undo a mistake, select keys with --key, or by the time of their last change
-with --changed-since and --changed-until, and add --overwrite. Those times skip
-and report a deleted key whose tombstone is gone. Try --dry-run first.
+with --changed-since and --changed-until, and add --overwrite. Try --dry-run
+first. To undo deletes, omit the times: a deleted key whose tombstone is gone
+cannot be dated, so it is listed instead of restored, and the exit code is 1.
 
 Buckets that are new, empty, or were dropped since the backup get its settings.
 Settings that were changed since are only reported. A bucket whose immutable
@@ -160,8 +161,8 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	if err != nil {
 		return err
 	}
-	if at.IsZero() && !changed.Since.IsZero() {
-		at = catalog.BestToRevert(lineage, changed.Since).Ended
+	if at.IsZero() && !changed.Earliest().IsZero() {
+		at = catalog.BestToRevert(lineage, changed.Earliest()).Ended
 	}
 	chosen, err := engine.ChooseBackup(catalog, lineage, at)
 	if err != nil {
