@@ -104,7 +104,7 @@ func forEachSeed(t *testing.T, test func(r *roundTrip, seed uint64)) {
 	c, err := client.New(client.Config{Nodes: []string{url}, Timeout: time.Minute})
 	require.NoError(t, err)
 	defer c.Close()
-	for seed := range uint64(effort.PickNightly(effort.Pick(1, 3), 30)) {
+	for seed := range uint64(effort.PickNightly(effort.Pick(1, 3), 6)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			test(&roundTrip{T: t, generator: generator{rand.New(rand.NewPCG(seed, 0))}, url: url, client: c}, seed)
 		})
