@@ -77,7 +77,7 @@ func (in *instance) impairments() []api.Impairment {
 		list.add(api.CauseClock, describeClockOffset(status.Offset), api.AffectsClients)
 	}
 	if in.clock.Lag() > 0 {
-		list.add(api.CauseClocksDisagree, "it cannot tell which clock is right; follow the warning clocks_disagree", api.AffectsSomeRequests)
+		list.add(api.CauseClocksDisagree, "it cannot tell which clock is right, so it refuses requests that depend on a TTL; follow the warning clocks_disagree", api.AffectsSomeRequests)
 	}
 	if in.failsToConfirmLayout.Load() && layout != nil && len(layout.Part(ring.Users)) > 0 {
 		list.add(api.CauseUsersUnconfirmed, "no majority has confirmed its users since it started, so only the user admin may go below a bucket's own consistency levels; reconnect or start the other members", api.AffectsSomeRequests)
