@@ -288,7 +288,8 @@ func describeChange(op string, status int, body []byte) string {
 		fields["password_hash"] = json.RawMessage(`"(hidden)"`)
 	}
 	for name, value := range fields {
-		if strings.EqualFold(name, "prefix") && string(value) != `""` { // of the keys to restore
+		isRestoredData := slices.Contains([]string{"prefix", "keys", "sealed"}, strings.ToLower(name))
+		if isRestoredData && string(value) != `""` {
 			fields[name] = json.RawMessage(`"(hidden)"`)
 		}
 	}

@@ -305,6 +305,13 @@ func TestAuditShowsThatPasswordIsSet(t *testing.T) {
 	}
 }
 
+func TestAuditHidesRestoredKeysAndUsers(t *testing.T) {
+	body := []byte(`{"keys":["alice"],"sealed":"AAAA"}`)
+	if got, want := describeChange("backup", http.StatusOK, body), `{"keys":"(hidden)","sealed":"(hidden)"}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestAuditOfPasswordHashes(t *testing.T) {
 	log := &lockedBuffer{}
 	inBubble(t, newReplica(t), func(c *Config) {
