@@ -221,3 +221,80 @@ func TestAbandonedLogExpires(t *testing.T) {
 		assert.Equal(t, "conflict", b.call("n1", http.MethodPut, "cluster/txn-logs/"+log.ID, "").Code)
 	})
 }
+
+// Without transactions, nothing ends the logs of backups that were killed.
+func TestAbandonedLogsDoNotStopBackups(t *testing.T) {
+	withRedo(t, func(t *testing.T, b *backupTest) {
+		for range 40 {
+			b.ok("n1", http.MethodPost, "cluster/txn-logs", "")
+		}
+		saved, _ := b.backUp()
+		assert.True(t, saved.Consistent)
+	})
+}
+
+func TestBackupOfFullDisksWithoutTransactions(t *testing.T) {
+	withRedo(t, func(t *testing.T, b *backupTest) {
+		b.do("full n2", "full n3", "wait 20s")
+		saved, values := b.backUp()
+		assert.Equal(t, "a/k=0 b/k=0", summarize(values))
+		assert.Empty(t, saved.Warnings())
+	})
+}
+
+func TestBackupOfFullDisksWithTransactionsNeedsSalvage(t *testing.T) {
+	withRedo(t, func(t *testing.T, b *backupTest) {
+		b.putTogether(1, "a/k", "b/k")
+		b.do("full n2", "full n3", "wait 20s")
+		_, err := b.run(b.location)
+		assert.Contains(t, bulk.AdviceOf(err), "full disks")
+
+		b.options.Salvage = true
+		_, values := b.backUp()
+		assert.Equal(t, "a/k=1 b/k=1", summarize(values))
+	})
+}
+
+// Each attempt meets a transaction in a bucket that is dropped after its keys were read.
+func TestBackupSurvivesShortLivedBuckets(t *testing.T) {
+	withRedo(t, func(t *testing.T, b *backupTest) {
+		b.createBucket("a2", linearizableSettings)
+		b.put("a2/k", "0")
+		idle := func() {}
+		useAndDrop := func(bucket string, value int) func() {
+			return func() {
+				b.putTogether(value, bucket+"/k", "b/k")
+				b.ok("n1", http.MethodDelete, "buckets/"+bucket+"?drop=true", "")
+			}
+		}
+		b.afterPages = []func(){idle, idle, useAndDrop("a", 1), idle, useAndDrop("a2", 2)}
+		saved, values := b.backUp()
+		assert.Equal(t, "b/k=2", summarize(values))
+		assert.Equal(t, []string{"a2"}, saved.Dropped)
+		assert.EqualValues(t, 1, saved.Keys)
+	})
+}
+
+// The first log creates a hidden bucket, which the node with the hung disk cannot record.
+func TestFirstBackupWithHungDisk(t *testing.T) {
+	for _, node := range []string{"n2", "n3"} {
+		t.Run(node, func(t *testing.T) {
+			withRedo(t, func(t *testing.T, b *backupTest) {
+				b.putTogether(1, "a/k", "b/k")
+				b.do("hang-disk "+node+" for 10m", "wait 1s")
+				saved, _ := b.backUp()
+				assert.True(t, saved.Consistent)
+			})
+		})
+	}
+}
+
+func TestLogOpensThroughNodeThatHasNotMetDeadMember(t *testing.T) {
+	withBackups(t, "cluster 3 spare=1", func(t *testing.T, b *backupTest) {
+		b.createBucket("a", linearizableSettings)
+		b.backUp()
+		b.do("crash n3", "wait 15m", "start n4", "wait 20s")
+		require.Error(t, b.s.hosts[3].running().members.CheckProtocol(1))
+		b.ok("n4", http.MethodPost, "cluster/txn-logs", "")
+	})
+}

@@ -239,16 +239,16 @@ func (w *Writer) BeginBucket(name string, settings api.Bucket) {
 	w.backup.Buckets[name] = settings
 }
 
-// OmitLastBucket leaves out the last bucket. keys and bytes are the values of Keys and Bytes from before it. Its
+// OmitBucket leaves out a bucket. keys and bytes are what it has added to Keys and Bytes. Its
 // lines stay in their ranges, so the backup must use neither Inherit nor SetDigests.
-func (w *Writer) OmitLastBucket(name string, keys, bytes int64) {
+func (w *Writer) OmitBucket(name string, keys, bytes int64) {
 	delete(w.backup.Buckets, name)
 	w.backup.Dropped = append(w.backup.Dropped, name)
-	w.Keys.Store(keys)
-	w.Bytes.Store(bytes)
+	w.Keys.Add(-keys)
+	w.Bytes.Add(-bytes)
 }
 
-// HasOmitted reports whether OmitLastBucket was called for a bucket.
+// HasOmitted reports whether OmitBucket was called for a bucket.
 func (w *Writer) HasOmitted(name string) bool { return slices.Contains(w.backup.Dropped, name) }
 
 // Add adds a key of the current bucket. It blocks while too many ranges are being uploaded, and may

@@ -341,7 +341,6 @@ func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 	if err != nil {
 		return nil, b.errorWithAdvice(err)
 	}
-	b.writer.SetGenerations(listing.Generations)
 	if err := b.writeUsers(ctx); err != nil {
 		return nil, b.errorWithAdvice(err)
 	}
@@ -383,6 +382,8 @@ func (b *Backup) errorWithAdvice(err error) error {
 		next = AdviceOf(err)
 	case errors.Is(err, errBucketsUnavailable):
 		next = b.options.quorumAdvice(terms) + "; or exclude each of those buckets from backups with " + terms.ExcludeBucket + "; older backups are intact"
+	case errors.Is(err, errNoTxnLog):
+		next = terms.Status + " shows nodes that are down, have full disks or need an upgrade; if you accept parts of transactions, " + terms.WeakerBackup + " with --salvage and without --keep; older backups are intact"
 	case isQuorumLost(err):
 		next = b.options.quorumAdvice(terms) + "; older backups are intact"
 	case errors.Is(err, errMissingPartitions):

@@ -133,6 +133,7 @@ func (b *Backup) writeAllBuckets(ctx context.Context, listing *api.Buckets) erro
 		}
 	}
 
+	b.writer.SetGenerations(listing.Generations)
 	linearizable, others := b.bucketsToRead(listing)
 	plan, err := b.planReads(ctx, listing)
 	if err != nil {
@@ -162,13 +163,20 @@ func (b *Backup) recordWholeness(ctx context.Context, isKnownWhole bool) error {
 		b.writer.MarkConsistent()
 		return nil
 	}
-	return retry(ctx, maxAttempts, func() error {
+	isUsed, err := b.usesTransactions(ctx)
+	if isUsed {
+		b.writer.MarkMaySplitTransactions()
+	}
+	return err
+}
+
+func (b *Backup) usesTransactions(ctx context.Context) (isUsed bool, err error) {
+	err = retry(ctx, maxAttempts, func() error {
 		cluster, err := admin.RecordBackupTime(ctx, b.engine.Client, nil)
-		if err == nil && cluster.UsesTransactions {
-			b.writer.MarkMaySplitTransactions()
-		}
+		isUsed = err == nil && cluster.UsesTransactions
 		return err
 	})
+	return isUsed, err
 }
 
 // writeBuckets adds buckets to the writer, except for those that a drop keeps it from reading to their end.
@@ -178,6 +186,7 @@ func (b *Backup) writeBuckets(ctx context.Context, plan *readPlan, names []strin
 		keys := b.writer.Keys.Load()
 		bytes := b.writer.Bytes.Load()
 		err := b.writeBucket(ctx, retries, plan, name)
+		plan.sizes[name] = bucketSize{keys: b.writer.Keys.Load() - keys, bytes: b.writer.Bytes.Load() - bytes}
 		if err == nil {
 			continue
 		}
@@ -188,11 +197,16 @@ func (b *Backup) writeBuckets(ctx context.Context, plan *readPlan, names []strin
 		if len(plan.inherited) > 0 {
 			return b.startOver(bucketsChangedReason)
 		}
-		b.engine.warnf("bucket %s is left out: %v", name, errRecreated)
-		b.writer.OmitLastBucket(name, keys, bytes)
-		plan.before = nil // the next backup must not inherit its lines
+		b.omitBucket(plan, name)
 	}
 	return nil
+}
+
+// omitBucket leaves out a bucket that was dropped. The backup must not have inherited any keys.
+func (b *Backup) omitBucket(plan *readPlan, name string) {
+	b.engine.warnf("bucket %s is left out: %v", name, errRecreated)
+	b.writer.OmitBucket(name, plan.sizes[name].keys, plan.sizes[name].bytes)
+	plan.before = nil // the next backup must not inherit its lines
 }
 
 // isDropConfirmed reports whether quorums confirm that a bucket was empty at some time after it was listed.

@@ -63,7 +63,12 @@ type readPlan struct {
 	changes   backup.Changes
 
 	hasPartialBucket bool // the next backup must not inherit its keys; see includeRedoBucket
+
+	sizes map[string]bucketSize // of the buckets that have been read
 }
+
+// bucketSize is what a bucket has added to the counters of the writer.
+type bucketSize struct{ keys, bytes int64 }
 
 // planReads compares the cluster with the previous backup, and has the writer inherit what is unchanged.
 // Excluded buckets are added at once.
@@ -73,7 +78,7 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets) (*readPlan
 			b.writer.BeginBucket(name, settings)
 		}
 	}
-	plan := &readPlan{listing: listing, listed: includedBuckets(listing.All())}
+	plan := &readPlan{listing: listing, listed: includedBuckets(listing.All()), sizes: map[string]bucketSize{}}
 	if b.options.MayMissWrites() {
 		b.writer.SetFullReason("changes cannot be tracked with salvage or a weaker consistency level")
 		return plan, nil

@@ -3,6 +3,7 @@ package bulk
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -17,6 +18,8 @@ import (
 
 // txnLogRenewInterval leaves time for several renewals to fail.
 const txnLogRenewInterval = api.TxnLogLease / 8
+
+var errNoTxnLog = errors.New("cannot open a log of transactions")
 
 // redoLog completes the transactions of which a backup may have read only some keys. docs/design/backup.md
 // explains why that is correct.
@@ -87,7 +90,12 @@ func (b *Backup) openRedoLog(ctx context.Context, listing *api.Buckets) (*redoLo
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open a log of transactions: %w", err)
+		// Opening it is a write, which full disks refuse. That must not stop the backups of those who need no log.
+		if isUsed, usedErr := b.usesTransactions(ctx); usedErr == nil && !isUsed && !b.options.Consistent {
+			b.engine.notef("continuing without a log of transactions, because the cluster has never run one: %v", err)
+			return nil, nil
+		}
+		return nil, fmt.Errorf("%w: %w", errNoTxnLog, err)
 	}
 
 	log := &redoLog{backup: b, id: opened.ID, earlier: revisions{}}
@@ -200,8 +208,13 @@ func (b *Backup) includeRedoBucket(plan *readPlan, current *api.Buckets, bucket 
 		return false, nil
 	case isListed && isCurrent && isLinearizable(listed) && plan.listing.Generations[bucket.name] == bucket.generation:
 		return true, nil
-	case isListed:
+	case isListed && b.fullReason == "":
 		return false, b.startOver(bucketsChangedReason) // the keys that were read may be of another generation
+	case isListed:
+		if isLinearizable(listed) { // otherwise writeBucket has yet to meet it
+			b.omitBucket(plan, bucket.name)
+		}
+		return false, nil
 	case !isCurrent || !settings.IsBackedUp():
 		return false, nil
 	}

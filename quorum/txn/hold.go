@@ -16,7 +16,8 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// maxHoldsPerUser bounds the size of the register of holds.
+// maxHoldsPerUser bounds the size of the register of holds. A further hold ends the user's oldest one: the sweeper
+// ends abandoned holds only while there are slots, so refusing it could stop backups for good.
 const maxHoldsPerUser = 32
 
 // holdsKey is the register that lists the holds. Its name is too short to be that of a token. A record may be
@@ -33,18 +34,33 @@ type hold struct {
 // BeginHold starts to keep commit records, and returns the ID of the hold. Unless it is renewed, the hold ends
 // after api.TxnLogLease. It fails with api.CodeConflict while a node would ignore it.
 func (m *Manager) BeginHold(ctx context.Context) (id string, err error) {
-	if err := m.config.CheckProtocol(peer.ProtocolTxnLog); err != nil {
-		return "", request.Reject(api.CodeConflict, "%v", err)
+	if err := m.checkUpgraded(ctx); err != nil {
+		return "", err
 	}
 	// The caller cannot choose the ID, because a delayed copy of its request could hide a gap.
 	added := hold{ID: rand.Text(), User: request.UserOf(ctx)}
 	return added.ID, m.changeHolds(ctx, func(holds []hold) ([]hold, error) {
 		own := slices.DeleteFunc(slices.Clone(holds), func(h hold) bool { return h.User != added.User })
 		if len(own) >= maxHoldsPerUser {
-			return nil, request.OverloadedError("this user has too many open transaction logs")
+			holds = slices.DeleteFunc(holds, func(h hold) bool { return h == own[0] })
 		}
 		return append(holds, added), nil
 	})
+}
+
+// checkUpgraded fails while a node might ignore holds. A new or wiped node does not know the version of a member that
+// has been down since, but an earlier hold shows that the upgrade is over.
+func (m *Manager) checkUpgraded(ctx context.Context) error {
+	cause := m.config.CheckProtocol(peer.ProtocolTxnLog)
+	if cause == nil {
+		return nil
+	}
+	if hasUnknownMember := m.config.CheckProtocol(1) != nil; hasUnknownMember {
+		if _, revision, err := m.readHolds(ctx); err != nil || revision != 0 {
+			return err
+		}
+	}
+	return request.Reject(api.CodeConflict, "%v", cause)
 }
 
 // RenewHold extends a hold. Success proves that no record has been discarded since it began.
@@ -52,7 +68,7 @@ func (m *Manager) RenewHold(ctx context.Context, id string) error {
 	return m.changeHolds(ctx, func(holds []hold) ([]hold, error) {
 		i := slices.IndexFunc(holds, func(h hold) bool { return h.ID == id })
 		if i < 0 {
-			return nil, request.Reject(api.CodeConflict, "the transaction log has ended, because it was closed or not renewed for %v", api.TxnLogLease)
+			return nil, request.Reject(api.CodeConflict, "the transaction log has ended, because it was closed, displaced by newer ones, or not renewed for %v", api.TxnLogLease)
 		}
 		holds[i].Renewals++
 		return holds, nil
