@@ -116,7 +116,7 @@ func (old *oldCluster) checkDirectories(a *apiTest) {
 	location := old.extractBackups(t)
 	a.rondo(shell.ExitOK, "backed up", "backup", location)
 	target := a.target()
-	target.rondo(shell.ExitOK, "restored", "restore", location)
+	target.rondo(shell.ExitOK, "restored", "restore", location, "--skip-users") // it has another secret
 	target.do("wait 2s")
 	target.wantOldReads("n1", old.Cluster)
 
