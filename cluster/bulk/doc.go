@@ -35,6 +35,7 @@
 //	backup_users.go     backs up users
 //	backup_redo.go      completes the transactions that run during a backup
 //	users.go            restores users
+//	restore_limits.go   which keys only an admin can restore
 //	restore_select.go   selects the keys of a narrow restore
 //	adopt_settings.go   gives an existing bucket the settings that it lacks
 //	key_writer.go       writes the keys that a bucket is missing

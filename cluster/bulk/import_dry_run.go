@@ -3,8 +3,8 @@ package bulk
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
@@ -18,7 +18,7 @@ type dryRun struct {
 	settings api.Bucket
 	table    *schema.Table // nil if the bucket is none
 	user     auth.User
-	maxValue int // in bytes; 0 if the node does not say
+	maxValue int64 // in bytes; 0 if the node does not say
 }
 
 // newDryRun asks the cluster for its rules.
@@ -35,7 +35,7 @@ func (im *Import) newDryRun(ctx context.Context, settings api.Bucket) (*dryRun, 
 	if err != nil {
 		return nil, err
 	}
-	d := &dryRun{bucket: im.options.Bucket, settings: settings, maxValue: int(me.MaxValue)}
+	d := &dryRun{bucket: im.options.Bucket, settings: settings, maxValue: me.MaxValue}
 	for _, text := range me.Grants {
 		grant, err := auth.ParseGrant(text)
 		if err != nil {
@@ -51,39 +51,45 @@ func (im *Import) newDryRun(ctx context.Context, settings api.Bucket) (*dryRun, 
 func (d *dryRun) results(records []record) []api.Result {
 	results := make([]api.Result, len(records))
 	for i := range records {
-		results[i].Problem = d.check(&records[i])
+		results[i].Status = http.StatusOK
+		if refusal := d.check(&records[i]); refusal != nil {
+			results[i].Problem = *refusal
+		}
 		results[i].Outcome = api.NotApplied
 	}
 	return results
 }
 
-func (d *dryRun) check(rec *record) api.Problem {
-	invalid := func(format string, args ...any) api.Problem {
-		return api.Problem{Status: http.StatusBadRequest, Code: api.CodeInvalidArgument, Detail: fmt.Sprintf(format, args...)}
-	}
+func (d *dryRun) check(rec *record) *api.Problem {
 	switch {
 	case len(rec.Key) > api.MaxKey:
-		return invalid("a key must have 1 to %d bytes, but this one has %d", api.MaxKey, len(rec.Key))
+		return invalidProblem("a key must have 1 to %d bytes, but this one has %d", api.MaxKey, len(rec.Key))
 	case !d.user.IsAllowed(auth.Write, d.bucket, rec.Key):
-		return api.Problem{Status: http.StatusForbidden, Code: "permission_denied", Detail: "the user may not write this key"}
+		return &api.Problem{Status: http.StatusForbidden, Code: "permission_denied", Detail: "the user may not write this key"}
 	case len(rec.Values) > 1 && d.settings.Resolve != api.DefaultBucket.Resolve:
-		return invalid("the key has %d versions, and this bucket holds only one of each key: merge them, or use a bucket with resolve=siblings", len(rec.Values))
+		return invalidProblem("the key has %d versions, and this bucket holds only one of each key: merge them, or use a bucket with resolve=siblings", len(rec.Values))
 	}
 
-	isLimited := d.maxValue > 0 && (rec.IsNew || !d.user.IsAllowed(auth.Admin, "", ""))
-	for _, value := range rec.Values {
-		if isLimited && len(value.Data) > d.maxValue {
-			detail := fmt.Sprintf("the value has %d bytes, but the limit is %d (--max-value, RONDO_MAX_VALUE)", len(value.Data), d.maxValue)
-			return api.Problem{Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge, Detail: detail}
+	limits := RestoreLimits{
+		IsAdmin:  !rec.IsNew && d.user.IsAllowed(auth.Admin, "", ""), // a put has the same limits for everybody
+		IsMerge:  d.settings.Resolve == "merge",
+		MaxValue: d.maxValue,
+	}
+	if refusal := limits.Check(rec.Values); refusal != nil {
+		if rec.IsNew {
+			refusal.Detail, _, _ = strings.Cut(refusal.Detail, ": only an admin")
 		}
+		return refusal
+	}
+	for _, value := range rec.Values {
 		isJSON := value.ContentType == "application/json"
 		if isJSON {
 			if err := api.CheckJSON(value.Data); err != nil {
-				return invalid("%v", err)
+				return invalidProblem("%v", err)
 			}
 		}
-		if d.settings.Resolve == "merge" && !bytes.HasPrefix(bytes.TrimSpace(value.Data), []byte("{")) {
-			return invalid(`a merge bucket accepts only JSON objects, such as {"a":1}`)
+		if limits.IsMerge && !bytes.HasPrefix(bytes.TrimSpace(value.Data), []byte("{")) {
+			return invalidProblem(`a merge bucket accepts only JSON objects, such as {"a":1}`)
 		}
 		if d.table != nil {
 			it, err := d.table.DecodeValue(nil, rec.Key, value.ContentType, value.Data)
@@ -91,9 +97,9 @@ func (d *dryRun) check(rec *record) api.Problem {
 				err = d.table.CheckItem(it)
 			}
 			if err != nil {
-				return invalid("bucket %s is a DynamoDB table, and the value is not a valid item: %v", d.bucket, err)
+				return invalidProblem("bucket %s is a DynamoDB table, and the value is not a valid item: %v", d.bucket, err)
 			}
 		}
 	}
-	return api.Problem{Status: http.StatusOK}
+	return nil
 }

@@ -6,10 +6,10 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
-	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -69,28 +69,11 @@ func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value,
 	return value, nil
 }
 
-// checkRestoreLimits applies the limits of a write that a merge, or another cluster's settings, can exceed.
-// The coordinator leaves that to this function, because it does not know the user.
+// checkRestoreLimits applies the limits that the coordinator cannot, because it does not know the user.
 func (h *Handlers) checkRestoreLimits(c *call.Call, values []api.Value) error {
-	total := 0
-	largest := 0
-	for i := range values {
-		total += len(values[i].Data)
-		largest = max(largest, len(values[i].Data))
-	}
-	switch {
-	case total > api.MaxMergedBytes:
-		return problem.Reject(api.CodeTooLarge, "the values have %d bytes together, but a key can hold at most %d: remove some of them", total, api.MaxMergedBytes)
-	case c.IsAdmin():
-		return nil
-	case len(values) > api.MaxVersions:
-		return problem.Invalid("the key has %d versions, but the limit is %d: only an admin can restore it", len(values), api.MaxVersions)
-	case int64(largest) > h.config.MaxValue:
-		return problem.Reject(api.CodeTooLarge, "the value has %d bytes, but the limit is %d (--max-value, RONDO_MAX_VALUE): only an admin can restore it", largest, h.config.MaxValue)
-	case total > api.MaxObjectBytes:
-		return problem.Reject(api.CodeTooLarge, "the values have %d bytes together, but the limit is %d: only an admin can restore them", total, api.MaxObjectBytes)
-	case c.Merge && document.HasTooManyFields(values[0].Data):
-		return problem.Reject(api.CodeTooLarge, "the object has more than %d fields: only an admin can restore it", document.MaxFields)
+	limits := bulk.RestoreLimits{IsAdmin: c.IsAdmin(), IsMerge: c.Merge, MaxValue: h.config.MaxValue}
+	if refusal := limits.Check(values); refusal != nil {
+		return problem.Reject(refusal.Code, "%s", refusal.Detail)
 	}
 	return nil
 }

@@ -165,9 +165,6 @@ func (r *Reader) Line() int64 {
 	return r.source.breaks
 }
 
-// Offset returns the number of bytes of text that have been read, after decompression.
-func (r *Reader) Offset() int64 { return r.source.offset }
-
 // Blank returns the number of empty lines and rows that have been skipped.
 func (r *Reader) Blank() int64 { return r.source.blank }
 

@@ -39,9 +39,8 @@ var unsupportedFormats = map[string]string{
 // source cuts the text of an input into records, and counts its lines.
 type source struct {
 	in      *bufio.Reader
-	offset  int64 // bytes of text consumed so far
-	breaks  int64 // line breaks among them
-	midLine bool  // the last of them is not a line break
+	breaks  int64 // line breaks consumed so far
+	midLine bool  // the last byte consumed is not a line break
 	blank   int64 // empty lines and rows
 }
 
@@ -115,7 +114,6 @@ func (s *source) consume(text []byte) {
 	if len(text) == 0 {
 		return
 	}
-	s.offset += int64(len(text))
 	s.breaks += int64(bytes.Count(text, []byte("\n")))
 	s.midLine = text[len(text)-1] != '\n'
 	_, _ = s.in.Discard(len(text)) // buffered bytes can always be discarded
