@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -14,16 +13,20 @@ import (
 type jsonReader struct {
 	content []byte
 	decoder *json.Decoder
+
+	// The position of the last token.
+	offset, line, column int
 }
 
 // parseJSON returns the tree of a valid JSON text.
 func parseJSON(content []byte) (*yaml.Node, error) {
 	decoder := json.NewDecoder(bytes.NewReader(content))
 	decoder.UseNumber()
-	return jsonReader{content, decoder}.readValue()
+	reader := jsonReader{content: content, decoder: decoder, line: 1, column: 1}
+	return reader.readValue()
 }
 
-func (r jsonReader) readValue() (*yaml.Node, error) {
+func (r *jsonReader) readValue() (*yaml.Node, error) {
 	node := r.nodeAtNextToken()
 	token, err := r.decoder.Token()
 	if err != nil {
@@ -54,13 +57,16 @@ func (r jsonReader) readValue() (*yaml.Node, error) {
 }
 
 // nodeAtNextToken returns an empty scalar with the position that errors will name.
-func (r jsonReader) nodeAtNextToken() *yaml.Node {
+func (r *jsonReader) nodeAtNextToken() *yaml.Node {
 	rest := bytes.TrimLeft(r.content[r.decoder.InputOffset():], " \t\r\n,:")
-	before := r.content[:len(r.content)-len(rest)]
-	lineStart := bytes.LastIndexByte(before, '\n') + 1
-	return &yaml.Node{
-		Kind:   yaml.ScalarNode,
-		Line:   bytes.Count(before, []byte("\n")) + 1,
-		Column: utf8.RuneCount(before[lineStart:]) + 1,
+	offset := len(r.content) - len(rest)
+	for _, c := range string(r.content[r.offset:offset]) {
+		r.column++
+		if c == '\n' {
+			r.line++
+			r.column = 1
+		}
 	}
+	r.offset = offset
+	return &yaml.Node{Kind: yaml.ScalarNode, Line: r.line, Column: r.column}
 }
