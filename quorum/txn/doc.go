@@ -34,7 +34,8 @@
 //	release.go      the third round, for which a response waits
 //	token.go        recognizes a request that has committed before
 //	evaluate.go     computes the writes, and checks everything that can reject them
-//	slot.go         the content of a slot, and the reuse of slots
+//	slot.go         the content of a slot, and its changes
+//	recycle.go      the reuse of slots
 //	recovery.go     completes and aborts the transactions of other nodes
 //	hold.go         keeps commit records for backups
 //	log.go          lists those records

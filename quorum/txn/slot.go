@@ -4,11 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/bucket"
@@ -130,6 +128,10 @@ func (m *Manager) takeSlot(ctx context.Context, n int) (register.TxnID, *request
 	if id, ok := m.freeSlots.take(n); ok && m.isWorthReusing(id) {
 		return id, nil
 	}
+	return m.createSlot(ctx, n)
+}
+
+func (m *Manager) createSlot(ctx context.Context, n int) (register.TxnID, *request.Error) {
 	id := m.chooseNewSlot(n)
 	created, e := m.swapSlot(ctx, id, record{}, time.Time{})
 	if e != nil {
@@ -168,89 +170,4 @@ func (m *Manager) chooseNewSlot(n int) register.TxnID {
 		}
 	}
 	return chosen
-}
-
-const (
-	// recycleInterval is the shortest time between two reads of the holds, which many slots thus share.
-	recycleInterval = 20 * time.Millisecond
-
-	// maxUsedSlots limits the slots that wait for such a read. The sweeper deletes any others.
-	maxUsedSlots = 1024
-)
-
-// recycle offers a slot for reuse, once no backup needs its record. All its writes must have been released.
-func (m *Manager) recycle(decided *slot) {
-	if len(decided.writes) == 0 {
-		m.freeSlots.add(decided.next)
-		return
-	}
-	select {
-	case m.usedSlots <- decided.next:
-	default:
-	}
-}
-
-// recycleLoop frees the used slots until ctx ends. If there is a hold, or that is unknown, it leaves
-// them to the sweeper.
-func (m *Manager) recycleLoop(ctx context.Context) {
-	for {
-		var used []register.TxnID
-		select {
-		case id := <-m.usedSlots:
-			used = append(used, id)
-		case <-ctx.Done():
-			return
-		}
-		for range len(m.usedSlots) {
-			used = append(used, <-m.usedSlots)
-		}
-
-		readCtx, cancel := context.WithTimeout(ctx, maxSlotIdleTime/2)
-		holds, _, err := m.readHolds(readCtx)
-		cancel()
-		if err == nil && len(holds) == 0 {
-			for _, id := range used {
-				m.freeSlots.add(id)
-			}
-		}
-		if pacing.Sleep(ctx, recycleInterval) != nil {
-			return
-		}
-	}
-}
-
-// maxSlotIdleTime is how long a free slot is kept for reuse. An older one might be swept during the attempt,
-// which would abort it.
-const maxSlotIdleTime = sweepInterval / 2
-
-// freeSlots holds the slots that this node may reuse, which saves a round and a tombstone for each
-// transaction. The zero value is ready to use. It is safe for concurrent use.
-type freeSlots struct {
-	mu  sync.Mutex
-	byN [ring.MaxReplicas + 1][]freeSlot // the most recently used one is last
-}
-
-type freeSlot struct {
-	id      register.TxnID
-	freedAt time.Time
-}
-
-// add offers a slot for reuse. Nobody may need its record any more.
-func (f *freeSlots) add(id register.TxnID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.byN[id.N] = append(f.byN[id.N], freeSlot{id: id, freedAt: time.Now()})
-}
-
-func (f *freeSlots) take(n int) (id register.TxnID, ok bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	slots := f.byN[n]
-	last := len(slots) - 1
-	if last < 0 || time.Since(slots[last].freedAt) > maxSlotIdleTime {
-		f.byN[n] = nil
-		return register.TxnID{}, false
-	}
-	f.byN[n] = slots[:last]
-	return slots[last].id, true
 }
