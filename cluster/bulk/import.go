@@ -136,6 +136,7 @@ func (e Engine) NewImport(sources Sources, options ImportOptions) *Import {
 		JSONFields:    options.JSONFields,
 		MaxValue:      options.MaxValue,
 		MaxZstdWindow: zstd.MaxWindowSize,
+		IsFromHTTP:    e.InNode,
 		Terms:         e.Terms.Input,
 	}
 	buffered := int64(maxBufferedBytes)

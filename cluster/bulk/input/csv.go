@@ -126,7 +126,7 @@ func (r *csvReader) checkHeader(row row, run rowRun) error {
 		return fmt.Errorf("this is the first row with the columns of %s, but the rows above it look like data: name a column of the real header or, if they are titles, put an empty row below them", r.options.Terms.KeyField)
 	case row.hasStrayQuote && bytes.ContainsAny(row.text, "\r\n"):
 		return errors.New("a quote in the header is not closed, so it joins the rows below: close or remove it")
-	case !row.hasEnding:
+	case !row.hasEnding && r.options.IsFromHTTP:
 		return errors.New("the input ends within its header: it is truncated, or has lost its line breaks, as with curl -d in place of --data-binary")
 	}
 	return nil

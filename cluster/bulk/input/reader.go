@@ -48,6 +48,7 @@ type Options struct {
 	MaxValue      int
 	MaxExported   int    // the length of a record without KeyFields, in bytes; 0 means api.MaxRestoreBytes
 	MaxZstdWindow uint64 // in bytes
+	IsFromHTTP    bool   // so curl may have removed the line breaks
 	Terms         Terms
 }
 

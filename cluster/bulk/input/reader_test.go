@@ -157,7 +157,10 @@ func TestWrongHeaderIsNotTakenSilently(t *testing.T) {
 	wantResults(t, options, "Sorted by,id\n\nid,n\n1,a\n", "stop: line 3: "+rival)
 	wantResults(t, options, "ID\nid,n\n1,a\n", "stop: line 2: "+rival)
 	wantResults(t, options, "code,state\nGA,Georgia\nHI,Hawaii\nID,Idaho\nIL,Illinois\n", "stop: line 4: this is the first row with the columns of KEY")
-	wantResults(t, options, "id,n1,a2,b", "stop: line 1: the input ends within its header")
+	wantResults(t, options, "id,n")
+	overHTTP := options
+	overHTTP.IsFromHTTP = true
+	wantResults(t, overHTTP, "id,n1,a2,b", "stop: line 1: the input ends within its header")
 	wantResults(t, options, "id,\"n\n1,a\n2,\"b\"\n3,c\n", "stop: line 1: a quote in the header is not closed")
 
 	wantResults(t, options, "id,n\n")
