@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/bulk"
 )
 
@@ -77,6 +78,38 @@ func TestBackupCompletesMoveOfKey(t *testing.T) {
 		}}
 		_, values := b.backUp()
 		assert.Equal(t, "b/k=0 b/moved=0", summarize(values))
+	})
+}
+
+// Outdated keys from the first restore would survive the second.
+func TestRestoreWithoutRedoFileCanBeRepeated(t *testing.T) {
+	withRedo(t, func(t *testing.T, b *backupTest) {
+		b.put("ab/k", "7")
+		b.afterPages = []func(){func() { b.putTogether(1, "a/k", "b/k") }}
+		saved, _ := b.backUp()
+		redo := saved.Ranges[slices.IndexFunc(saved.Ranges, func(r backup.Range) bool { return r.Redo })]
+		file := "data/" + redo.File.Name + ".zst"
+		content := b.location.files[file]
+		require.NoError(t, b.location.Remove(t.Context(), file))
+
+		target := b.target()
+		restore := func(request api.RestoreRequest) error {
+			engine := bulk.Engine{Client: target.s.hosts[0].running().api.LocalClient(), Terms: bulk.APITerms}
+			operation, err := engine.NewRestore(b.location, saved, bulk.RestoreOptions{RestoreRequest: request})
+			require.NoError(t, err)
+			_, err = operation.Run(t.Context())
+			return err
+		}
+		assert.ErrorContains(t, restore(api.RestoreRequest{}), "damaged")
+		target.wantValue("n1", "kv/a/k", "404 key_not_found")
+		target.wantValue("n1", "kv/ab/k", "7")
+		assert.ErrorContains(t, restore(api.RestoreRequest{Bucket: "a", As: "salvaged"}), "damaged")
+		target.wantValue("n1", "kv/salvaged/k", "0")
+
+		require.NoError(t, b.location.Put(t.Context(), file, content))
+		require.NoError(t, restore(api.RestoreRequest{}))
+		target.wantValue("n1", "kv/a/k", "1")
+		target.wantValue("n1", "kv/b/k", "1")
 	})
 }
 

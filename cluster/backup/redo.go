@@ -96,3 +96,14 @@ func (r *Reader) loadRedoKeys(ctx context.Context) error {
 func (k *redoKeys) replaces(keyRange *Range, line []byte) bool {
 	return len(k.keys) > 0 && !keyRange.Redo && k.keys[newLineID(lineKeyPrefix(line))]
 }
+
+// LacksRedoOf reports whether a redo range that may have keys of a bucket is damaged or unreadable. The other
+// ranges may then have outdated values for it. It is valid once ForEachBatch has produced a batch.
+func (r *Reader) LacksRedoOf(bucket string) bool {
+	for keyRange := range r.redo.failures {
+		if keyRange.spansBucket(bucket) && r.backup.Buckets[bucket].Consistency == api.Linearizable {
+			return true
+		}
+	}
+	return false
+}

@@ -277,7 +277,9 @@ func (r *Restore) restoreRange(ctx context.Context, keyRange *backup.Range, writ
 // restoreObjects writes those of the objects that are selected.
 func (r *Restore) restoreObjects(ctx context.Context, objects []api.Object, writers map[string]*keyWriter) error {
 	objects = slices.DeleteFunc(objects, func(object api.Object) bool {
-		return writers[object.Bucket] == nil || !r.keys.includes(object)
+		// A later restore would keep outdated values, and so leave transactions incomplete.
+		mayBeOutdated := r.options.As == "" && r.reader.LacksRedoOf(object.Bucket)
+		return writers[object.Bucket] == nil || mayBeOutdated || !r.keys.includes(object)
 	})
 
 	// The objects are sorted by bucket, and a batch must not span two buckets.

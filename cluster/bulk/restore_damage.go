@@ -37,8 +37,13 @@ func (r *Restore) damagedFilesError(ctx context.Context) error {
 		buckets = append(buckets, file.buckets...)
 	}
 	slices.Sort(buckets)
-	affected := humanize.AndList(slices.Compact(buckets))
+	buckets = slices.Compact(buckets)
+	affected := humanize.AndList(buckets)
 	ranges := humanize.Plural(len(r.damagedFiles), "range")
+	if withheld := slices.DeleteFunc(buckets, func(name string) bool { return !r.reader.LacksRedoOf(name) }); len(withheld) > 0 {
+		terms := r.engine.Terms
+		r.engine.warnf("the backup cannot complete the transactions in %s, so their keys are restored only with %s and %s, and may be outdated", humanize.AndList(withheld), terms.Bucket, terms.As)
+	}
 
 	if slices.ContainsFunc(r.damagedFiles, damagedFile.IsUnreadable) {
 		err := fmt.Errorf("%s of keys could not be restored, because files cannot be read (affects %s)", ranges, affected)
