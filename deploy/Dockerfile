@@ -1,7 +1,7 @@
 # The Rondo container image, which contains only the static binary.
 #   docker build -f deploy/Dockerfile -t rondo .
 # "make image" builds an equivalent image offline: deploy/dist parses the last stage of this file.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

@@ -47,7 +47,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: ${{ matrix.go || '1.26' }} # the latest patch release, not the minimum in go.mod
+          go-version: ${{ matrix.go || '1.27' }} # the latest patch release, not the minimum in go.mod
           check-latest: true
       - run: ${{ matrix.command }}
       - name: Upload the histories and logs of failed simulations

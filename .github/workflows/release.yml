@@ -24,7 +24,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # the latest patch release, not the minimum in go.mod
+          go-version: "1.27" # the latest patch release, not the minimum in go.mod
           check-latest: true
           cache: false # other workflows can write to the cache
       - run: make vulncheck

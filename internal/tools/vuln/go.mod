@@ -1,7 +1,7 @@
 // govulncheck has a module of its own, because it needs a later golang.org/x/tools than staticcheck.
 module github.com/rondodb/rondo/internal/tools/vuln
 
-go 1.26.0
+go 1.27.0
 
 tool golang.org/x/vuln/cmd/govulncheck
 

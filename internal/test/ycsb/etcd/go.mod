@@ -1,7 +1,7 @@
 // This module builds the etcd server for the benchmark, with the dependencies of its release.
 module github.com/rondodb/rondo/internal/test/ycsb/etcd
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/beorn7/perks v1.0.1 // indirect
