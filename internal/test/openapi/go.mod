@@ -7,7 +7,7 @@ replace github.com/rondodb/rondo => ../../..
 tool github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen
 
 require (
-	github.com/oapi-codegen/runtime v1.10.1
+	github.com/oapi-codegen/runtime v1.11.1
 	github.com/rondodb/rondo v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.12.1
 )
