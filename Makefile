@@ -143,7 +143,7 @@ lint-workflows: ## check the workflows in .github
 
 .PHONY: vulncheck
 vulncheck: ## report known vulnerabilities in code that Rondo calls; needs vuln.go.dev, or VULNDB=URL
-	$(GO) tool -modfile=internal/tools/vuln/go.mod govulncheck $(if $(VULNDB),-db $(VULNDB)) ./...
+	$(TOOL) govulncheck $(if $(VULNDB),-db $(VULNDB)) ./...
 
 # "go list -export" compiles without linking.
 .PHONY: modules
