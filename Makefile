@@ -248,13 +248,8 @@ race-compile:
 .PHONY: race
 race: ## the quick tests under the race detector
 	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
-	for _ in 1 2 3; do \
-		if $(RACE) 2>&1 | tee "$$log"; then exit 0; fi; \
-		awk '/^WARNING: DATA RACE|^(Previous )?([Aa]tomic )?([Rr]ead|[Ww]rite) at 0x/ {lines = 13} lines-- > 0' "$$log"; \
-		grep -qE '^ThreadSanitizer: CHECK failed|^SIGSEGV: segmentation violation' "$$log" || exit 1; \
-		if grep -qE -e '--- FAIL|DATA RACE|^panic:|^fatal error:' "$$log"; then exit 1; fi; \
-		echo "The race detector itself crashed (go.dev/issue/78156), so some packages are unfinished."; \
-	done; \
+	if $(RACE) 2>&1 | tee "$$log"; then exit 0; fi; \
+	awk '/^WARNING: DATA RACE|^(Previous )?([Aa]tomic )?([Rr]ead|[Ww]rite) at 0x/ {lines = 13} lines-- > 0' "$$log"; \
 	exit 1
 
 ## Parts of test-system

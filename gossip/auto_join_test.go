@@ -277,7 +277,6 @@ func TestHistoryIsInferredFromTheLayout(t *testing.T) {
 
 // A joining node is listed, dialed and saved like a member.
 func TestAJoiningNodeIsNotForgotten(t *testing.T) {
-	longBubble(t)
 	inBubble(t, func(c *cluster) {
 		hosts := c.formed()
 		late := c.host(4, 3, gossipAt(1))

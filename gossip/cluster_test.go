@@ -22,7 +22,6 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/internal/test/poll"
-	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
@@ -280,17 +279,6 @@ func allSee(hosts ...*host) string {
 		}
 	}
 	return ""
-}
-
-// longBubble skips a test that lets hours of virtual time pass where the race detector is on.
-// Before Go 1.27 all timers of a bubble share one race context, and enough of them make the
-// detector itself crash (golang/go issues 76691 and 78156; seen here after some ten repetitions of
-// all tests in one process). Without the detector these tests always run.
-func longBubble(t *testing.T) {
-	t.Helper()
-	if race.Enabled {
-		t.Skip("SKIPPED under the race detector: many timers in one bubble crash it before Go 1.27; go test without -race runs this")
-	}
 }
 
 // inBubble runs a scenario in virtual time.

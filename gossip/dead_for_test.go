@@ -9,7 +9,6 @@ import (
 
 // DeadFor counts from a node's death, and after a start of this process from there.
 func TestDeadForIsCounted(t *testing.T) {
-	longBubble(t)
 	inBubble(t, func(c *cluster) {
 		hosts := c.formed()
 		deadFor := func(h *host, n int) time.Duration {

@@ -23,7 +23,6 @@ import (
 )
 
 func TestLongPartitionHeals(t *testing.T) {
-	longBubble(t)
 	splits := []time.Duration{10 * time.Minute, time.Hour, 3 * time.Hour}
 	for _, split := range effort.Pick(splits[:1], splits) {
 		t.Run(split.String(), func(t *testing.T) {
@@ -43,7 +42,6 @@ func TestLongPartitionHeals(t *testing.T) {
 }
 
 func TestFiveNodesInThreePartsHeal(t *testing.T) {
-	longBubble(t)
 	inBubble(t, func(c *cluster) {
 		var hosts []*host
 		for i := range 5 {
@@ -173,7 +171,6 @@ func TestSettingsSpread(t *testing.T) {
 }
 
 func TestDeadMembersStayListed(t *testing.T) {
-	longBubble(t)
 	inBubble(t, func(c *cluster) {
 		hosts := c.formed()
 		time.Sleep(3 * time.Second)
@@ -276,7 +273,6 @@ func TestGossipAboutThePreviousProcessIsIgnoredDuringTheStart(t *testing.T) {
 }
 
 func TestPacketLossCausesNoFalseDeaths(t *testing.T) {
-	longBubble(t)
 	inBubble(t, func(c *cluster) {
 		hosts := c.formed()
 		for _, a := range hosts {
@@ -293,7 +289,6 @@ func TestPacketLossCausesNoFalseDeaths(t *testing.T) {
 
 // One node can receive but not send.
 func TestOneWayPartitionHeals(t *testing.T) {
-	longBubble(t)
 	inBubble(t, func(c *cluster) {
 		hosts := c.formed()
 		c.net.CutOneWay(hosts[2].ip, hosts[0].ip)
@@ -313,7 +308,6 @@ func TestOneWayPartitionHeals(t *testing.T) {
 }
 
 func TestAFlappingLinkSettles(t *testing.T) {
-	longBubble(t)
 	inBubble(t, func(c *cluster) {
 		hosts := c.formed()
 		for range 60 {

@@ -71,7 +71,6 @@ func (c *cluster) startRing(r testRing, first int, otherSeed string) (hosts []*h
 // TestRingsMeet lists the ways in which two rings with one cluster name meet, and which of them stops.
 // The result must not depend on when the nodes were last started.
 func TestRingsMeet(t *testing.T) {
-	longBubble(t)
 	const neither, older, newer = "neither", "older", "newer"
 	withKeys := func(r testRing) testRing {
 		r.keys = true

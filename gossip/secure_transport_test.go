@@ -99,7 +99,6 @@ func TestClusterGetsASecret(t *testing.T) {
 // Two clusters with the same name and different secrets never mix, whichever joins which. Both log
 // the reason, at a limited rate.
 func TestOtherSecretsAreKeptOut(t *testing.T) {
-	longBubble(t)
 	for _, order := range []string{"xyxyxy", "xxxyyy"} {
 		inBubble(t, func(c *cluster) {
 			logs := [2]*lockedBuffer{{}, {}}

@@ -78,13 +78,7 @@ func (t *Transport) send(addr string, packet []byte) {
 				l.receive(p)
 			}
 		}
-		if delay := n.delay(from, to); delay > 0 {
-			time.AfterFunc(delay, deliver)
-		} else {
-			// In virtual time, a timer that is already due runs on the caller's thread. If another timer
-			// runs meanwhile, the race detector can crash (go.dev/issue/78156).
-			go deliver()
-		}
+		time.AfterFunc(n.delay(from, to), deliver)
 	}
 }
 
