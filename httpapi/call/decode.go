@@ -57,7 +57,8 @@ func CheckJSON(text []byte) error {
 	if !ok {
 		return err
 	}
-	before := text[:max(syntax.Offset-1, 0)] // Offset includes the offending byte
+	_, size := utf8.DecodeLastRune(text[:syntax.Offset]) // Offset includes the offending character
+	before := text[:int(syntax.Offset)-size]
 	line := 1 + bytes.Count(before, []byte("\n"))
 	column := 1 + utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:])
 	return fmt.Errorf("%w at line %d, column %d (%w)", err, line, column, syntax)

@@ -6,8 +6,8 @@ import (
 	"errors"
 )
 
-// This file checks the grammar of RFC 8259. It accepts the same texts as json.Valid, which makes an
-// indirect call for each byte and is several times slower. Every write of a JSON value runs it.
+// This file checks the grammar of RFC 8259. It accepts the same texts as json.Valid, but also finds the
+// end of a value and limits its depth, in the same pass. Every write of a JSON value runs it.
 //
 // Each skip function takes the position at which its element begins, and returns the position after
 // it, or a negative error code. depthLeft is how many more objects and arrays may be opened.
