@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"uuid"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -83,7 +84,7 @@ func (p *senderPool) nextIdempotencyKey(s *sender) string {
 
 	b := binary.BigEndian.AppendUint64(nil, s.last/ticksPerMilli<<16|7<<12|s.last%ticksPerMilli)
 	b = binary.BigEndian.AppendUint64(b, 2<<62|rand.Uint64()>>2)
-	return fmt.Sprintf(`"%s/%x-%x-%x-%x-%x"`, s.name, b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+	return fmt.Sprintf(`"%s/%s"`, s.name, uuid.UUID(b))
 }
 
 // correctClock adopts the time of a Date header that has just arrived, unless that is zero or agrees

@@ -2,11 +2,11 @@ package register
 
 import (
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/rondodb/rondo/ring"
 )
@@ -40,16 +40,16 @@ func ParseID(s string) (ID, error) {
 		}
 	}
 
-	uuid, ok := parseUUIDv7(uuidText)
+	parsed, ok := parseUUIDv7(uuidText)
 	if !ok {
 		return ID{}, errID
 	}
 	if client == "" {
-		client = string(uuid)
+		client = string(parsed[:])
 	}
 	return ID{
 		client: ring.Digest([]byte(client)),
-		uuid:   [2]uint64{binary.BigEndian.Uint64(uuid), binary.BigEndian.Uint64(uuid[8:])},
+		uuid:   [2]uint64{binary.BigEndian.Uint64(parsed[:8]), binary.BigEndian.Uint64(parsed[8:])},
 	}, nil
 }
 
@@ -63,18 +63,11 @@ func NewID(client string, at time.Time, sequence uint64) ID {
 	}
 }
 
-// parseUUIDv7 returns the 16 bytes of a UUID of version 7 in its standard text form.
-func parseUUIDv7(text string) (uuid []byte, ok bool) {
-	if len(text) != 36 {
-		return nil, false
-	}
-	for _, i := range [...]int{8, 13, 18, 23} {
-		if text[i] != '-' {
-			return nil, false
-		}
-	}
-	uuid, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
-	return uuid, err == nil && len(uuid) == 16 && uuid[6]>>4 == 7
+// parseUUIDv7 parses a UUID of version 7 in its standard text form.
+func parseUUIDv7(text string) (id uuid.UUID, ok bool) {
+	const standardLength = 36 // uuid.Parse accepts other forms too
+	id, err := uuid.Parse(text)
+	return id, err == nil && len(text) == standardLength && id[6]>>4 == 7
 }
 
 // Time returns when the ID was generated, according to the client's clock, with millisecond precision.

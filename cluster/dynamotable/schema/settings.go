@@ -1,12 +1,11 @@
 package schema
 
 import (
-	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/quorum/request"
@@ -47,11 +46,7 @@ func (p *KeyPart) UnmarshalJSON(encoded []byte) error {
 
 // AssignIdentity gives a new table a random ID, and the present as its creation time.
 func (t *Table) AssignIdentity() {
-	var id [16]byte
-	rand.Read(id[:])          // never fails
-	id[6] = id[6]&0x0f | 0x40 // UUID version 4
-	id[8] = id[8]&0x3f | 0x80 // the standard variant
-	t.ID = fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	t.ID = uuid.NewV4().String()
 	t.Created = Now()
 }
 

@@ -3,11 +3,11 @@ package verify
 import (
 	"context"
 	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"net/http"
 	"net/url"
 	"time"
+	"uuid"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -68,8 +68,7 @@ func (w *worker) newIdempotencyKey(now time.Time) string {
 	w.idempotencyKeys++
 	b := binary.BigEndian.AppendUint64(nil, uint64(now.UnixMilli())<<16|7<<12)
 	b = binary.BigEndian.AppendUint64(b, 1<<63|uint64(w.idempotencyKeys)<<32|uint64(w.random.Uint32()))
-	id := hex.EncodeToString(b)
-	id = id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:]
+	id := uuid.UUID(b).String()
 	if w.chance(50) {
 		return w.v.config.Run + "-" + w.base + "/" + id
 	}
