@@ -9,14 +9,20 @@ import (
 )
 
 // knownGo is the release of Go whose source the edits were written for.
-const knownGo = "go1.26"
+const knownGo = "go1.27"
 
 // An edit changes a file below GOROOT/src.
 type edit struct {
 	file   string
-	anchor string // must occur exactly once, except for the calls of a map's Hasher
+	anchor string // must occur exactly once, except for hasherCall and inlinedHash
 	text   string // replaces the anchor, for which it may have a $
 }
+
+// The two ways in which a map hashes a key. The second is for keys of 4 or 8 bytes.
+const (
+	hasherCall  = "typ.Hasher("
+	inlinedHash = "if memHashAESImplemented && UseAeshash {"
+)
 
 // The edits assume GOMAXPROCS=1, GOGC=off, and one synctest bubble at a time.
 var edits = []edit{
@@ -26,7 +32,8 @@ var edits = []edit{
 	// The schedule decides math/rand, the order of maps, select, and timers that are due together.
 	// Threads start at unpredictable times, so they must not draw from it.
 	{"runtime/rand.go", "func rand() uint64 {", "$ return replayRand() }; func threadRand() uint64 {"},
-	{"runtime/rand.go", "mp.cheaprand = rand()", "mp.cheaprand = seed[0]"},
+	{"runtime/rand.go", "mp.cheaprand = uint32(rand())", "mp.cheaprand = uint32(seed[0])"},
+	{"runtime/rand.go", "mp.cheaprand64 = rand()", "mp.cheaprand64 = seed[1]"},
 	{"runtime/select.go", "cheaprandn(", "randn("},
 	{"runtime/time.go", "t.rand = cheaprand()", "t.rand = uint32(replayNext(&replay.inside))"},
 
@@ -46,17 +53,17 @@ var edits = []edit{
 	// See mapsSource. A table whose keys all have the same hash can grow, but would be split forever.
 	{"internal/runtime/maps/table.go", "const maxTableCapacity = 1024", "const maxTableCapacity = 8192"},
 	{"internal/runtime/maps/table.go", "t.split(typ, m)", `if t.localDepth > 16 { fatal("replay: too many pointers as keys of one map") }; $`},
-	{"internal/runtime/maps/table.go", "typ.Hasher(", "replayHash(typ, "},
-	{"internal/runtime/maps/map.go", "typ.Hasher(", "replayHash(typ, "},
-	{"internal/runtime/maps/runtime.go", "typ.Hasher(", "replayHash(typ, "},
-	{"internal/runtime/maps/runtime_fast32.go", "typ.Hasher(", "replayHash(typ, "},
-	{"internal/runtime/maps/runtime_fast64.go", "typ.Hasher(", "replayHash(typ, "},
+	{"internal/runtime/maps/table.go", hasherCall, "replayHash(typ, "},
+	{"internal/runtime/maps/map.go", hasherCall, "replayHash(typ, "},
+	{"internal/runtime/maps/runtime.go", hasherCall, "replayHash(typ, "},
+	{"internal/runtime/maps/runtime_fast32.go", inlinedHash, "if typ.Key.Pointers() { hash = m.seed } else $"},
+	{"internal/runtime/maps/runtime_fast64.go", inlinedHash, "if typ.Key.Pointers() { hash = m.seed } else $"},
 }
 
 const runtimeSource = `package runtime
 
 import (
-	"internal/runtime/math"
+	"math/bits"
 	_ "unsafe"
 )
 
@@ -82,12 +89,12 @@ func replayRand() uint64 {
 	return replayNext(&replay.outside)
 }
 
-// replayNext is wyrand, like cheaprand.
+// replayNext is wyrand, like cheaprandu64.
 //
 //go:nosplit
 func replayNext(state *uint64) uint64 {
 	*state += 0xa0761d6478bd642f
-	hi, lo := math.Mul64(*state, *state^0xe7037ed1a0b428db)
+	hi, lo := bits.Mul64(*state, *state^0xe7037ed1a0b428db)
 	return hi ^ lo
 }
 
@@ -181,7 +188,8 @@ func (t toolchain) patch() (map[string]string, error) {
 			files[e.file] = string(source)
 		}
 		count := strings.Count(files[e.file], e.anchor)
-		if count == 0 || count > 1 && !strings.HasSuffix(e.anchor, ".Hasher(") {
+		mayRepeat := e.anchor == hasherCall || e.anchor == inlinedHash
+		if count == 0 || count > 1 && !mayRepeat {
 			return nil, fmt.Errorf("%s of %s has %d occurrences of %q: use an earlier patch release, or adapt internal/tools/replay/overlay.go", e.file, t.GOVERSION, count, e.anchor)
 		}
 		files[e.file] = strings.ReplaceAll(files[e.file], e.anchor, strings.ReplaceAll(e.text, "$", e.anchor))
