@@ -81,11 +81,14 @@ type ReadError struct {
 	FD  storage.FileDesc
 	Off int64 // offset in bytes; 0 for a sequential read
 	Len int64 // length in bytes
-	error
+	err error
 }
 
+// Error returns the message of the underlying error.
+func (e *ReadError) Error() string { return e.err.Error() }
+
 // Unwrap returns the underlying error.
-func (e *ReadError) Unwrap() error { return e.error }
+func (e *ReadError) Unwrap() error { return e.err }
 
 // monitoredReader reports the I/O errors and stalls of a file's reads to its Disk.
 type monitoredReader struct {
