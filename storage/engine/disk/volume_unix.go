@@ -11,6 +11,6 @@ func statVolume(path string) (free, total int64, err error) {
 	if err := syscall.Statfs(path, &st); err != nil {
 		return 0, 0, err
 	}
-	block := int64(st.Bsize)
+	block := blockSize(&st)
 	return max(0, int64(st.Bavail)) * block, int64(st.Blocks) * block, nil
 }

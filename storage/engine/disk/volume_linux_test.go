@@ -1,0 +1,13 @@
+package disk
+
+import (
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestVolumeIsMeasuredInFragments(t *testing.T) {
+	assert.EqualValues(t, 4096, blockSize(&syscall.Statfs_t{Bsize: 1 << 20, Frsize: 4096}), "virtiofs")
+	assert.EqualValues(t, 512, blockSize(&syscall.Statfs_t{Bsize: 512}), "without a fragment size")
+}
