@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -57,33 +56,37 @@ func (l *ListingIndex) buckets(ctx context.Context, limit int) ([]string, error)
 		return nil, ErrClosed
 	}
 	defer l.db.refs.release()
-	iter := l.db.NewIterator(nil, nil)
-	defer iter.Release()
 
 	names := map[string]bool{}
 	hadKeysPrefix := record.MetadataKey(record.MetaHadKeys)
-	for ok := iter.Seek(hadKeysPrefix); ok && len(names) < limit; ok = iter.Next() {
-		bucket, found := bytes.CutPrefix(iter.Key(), hadKeysPrefix)
-		if !found {
-			break
+	err := l.db.scanMetadata(record.MetaHadKeys, func(dbKey, _ []byte) error {
+		if len(names) >= limit {
+			return errStopScan
 		}
-		names[string(bucket)] = true
+		names[string(dbKey[len(hadKeysPrefix):])] = true
+		return nil
+	})
+	if ignoreStopScan(err) != nil {
+		return nil, fmt.Errorf("list buckets: %w", err)
 	}
 
-	ok := iter.Seek([]byte{record.SpaceListing})
-	for ok && iter.Key()[0] == record.SpaceListing && len(names) < limit {
+	for rest := record.KeySpaceRange(record.SpaceListing); len(names) < limit; {
+		dbKey, err := l.db.firstKey(rest)
+		if err != nil {
+			return nil, fmt.Errorf("list buckets: %w", err)
+		}
+		if dbKey == nil {
+			break
+		}
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		partition, bucket, _, err := record.ParseListingKey(iter.Key())
+		partition, bucket, _, err := record.ParseListingKey(dbKey)
 		if err != nil {
 			return nil, l.db.reportCorruptMetadata(err)
 		}
 		names[bucket] = true
-		ok = iter.Seek(record.ListingKeyAfterBucket(partition, bucket))
-	}
-	if err := iter.Error(); err != nil {
-		return nil, fmt.Errorf("list buckets: %w", l.db.wrapAndReportReadError(err))
+		rest.Start = record.ListingKeyAfterBucket(partition, bucket)
 	}
 	return slices.Sorted(maps.Keys(names)), nil
 }

@@ -214,24 +214,19 @@ func (d *database) loadObject(key ring.Key) (vclock.Object, error) {
 
 // hasPrefix reports whether any database key has this prefix.
 func (d *database) hasPrefix(prefix []byte) (bool, error) {
-	iter := d.NewIterator(util.BytesPrefix(prefix), nil)
-	defer iter.Release()
-
-	found := iter.First()
-	if err := iter.Error(); err != nil {
-		return false, d.wrapAndReportReadError(err)
-	}
-	return found, nil
+	first, err := d.firstKey(util.BytesPrefix(prefix))
+	return first != nil, err
 }
 
-// newUncachedIterator returns an iterator for a bulk read, which does not fill goleveldb's caches.
+// newUncachedIterator returns an iterator that does not fill goleveldb's caches. It is only for a few
+// records or a bounded step, during which nothing waits; see iteratorLifetime.
 func newUncachedIterator(reader dbReader, keys *util.Range) iterator.Iterator {
 	return reader.NewIterator(keys, &opt.ReadOptions{DontFillCache: true})
 }
 
 // scan calls visit for each record in a range, or for all records if keys is nil. It stops at the
 // first error, and with ErrClosed when the store closes. The arguments of visit are valid until it
-// returns.
+// returns. visit may wait. The scan may or may not see writes that happen meanwhile; see readRange.
 func (d *database) scan(keys *util.Range, visit func(dbKey, value []byte) error) error {
 	return d.scanReader(d.DB, keys, visit)
 }
@@ -242,22 +237,23 @@ func (d *database) scanMetadata(prefix string, visit func(dbKey, value []byte) e
 }
 
 // scanReader is scan for a reader that may be a snapshot.
-func (d *database) scanReader(reader dbReader, keys *util.Range, visit func(dbKey, value []byte) error) error {
-	iter := newUncachedIterator(reader, keys)
-	defer iter.Release()
-
-	for visited := 0; iter.Next(); visited++ {
-		if visited%256 == 0 && d.isClosing() {
-			return ErrClosed
-		}
-		if err := visit(iter.Key(), iter.Value()); err != nil {
-			return err
-		}
+func (d *database) scanReader(reader dbReader, keys *util.Range, visit func(dbKey, value []byte) error) (err error) {
+	var bounds scanRange
+	if keys != nil {
+		bounds.Range = *keys
 	}
-	if err := iter.Error(); err != nil {
-		return d.wrapAndReportReadError(err)
+	readErr := readRange(reader, bounds, &opt.ReadOptions{DontFillCache: true}, func(dbKey, value []byte) bool {
+		if d.isClosing() {
+			err = ErrClosed
+			return false
+		}
+		err = visit(dbKey, value)
+		return err == nil
+	})
+	if readErr != nil {
+		return d.wrapAndReportReadError(readErr)
 	}
-	return nil
+	return err
 }
 
 // checkWritable returns nil if the disk responds and has space for repairs.

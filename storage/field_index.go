@@ -459,49 +459,47 @@ func (f *FieldIndexes) indexObject(index *fieldIndex, key ring.Key) (int, error)
 
 // deleteOrphanedEntries deletes the entries of all indexes that have been dropped.
 func (f *FieldIndexes) deleteOrphanedEntries() error {
-	const deletesPerBatch = 1000
-	iter := newUncachedIterator(f.db.DB, record.KeySpaceRange(record.SpaceFields))
-	defer iter.Release()
-
-	var batch leveldb.Batch
-	droppedID := uint64(0) // saves a lookup for each of its entries, which may be millions
-	for ok := iter.First(); ok; {
-		id, _, err := record.ParseFieldEntry(iter.Key(), iter.Value())
-		if err != nil {
-			return f.db.reportCorruptMetadata(err)
-		}
-		if id != droppedID && f.idExists(id) {
-			if id == math.MaxUint64 {
-				break
+	for rest := record.KeySpaceRange(record.SpaceFields); ; {
+		// Each scan ends at the first entry of an index that exists.
+		var batch leveldb.Batch
+		var id, droppedID uint64 // droppedID saves a lookup for each of its entries, which may be millions
+		err := f.db.scan(rest, func(dbKey, value []byte) (err error) {
+			id, _, err = record.ParseFieldEntry(dbKey, value)
+			if err != nil {
+				return f.db.reportCorruptMetadata(err)
 			}
-			ok = iter.Seek(record.AppendFieldKey(nil, id+1, ""))
-			continue
-		}
-
-		droppedID = id
-		f.space.recordHintOrIndexResize(int64(len(iter.Key())+len(iter.Value())), 0)
-		batch.Delete(iter.Key())
-		ok = iter.Next()
-		if ok && batch.Len() < deletesPerBatch {
-			continue
-		}
-		if err := f.db.admitIndexEntries(batch.Len()); err != nil {
+			if id != droppedID && f.idExists(id) {
+				return errStopScan
+			}
+			droppedID = id
+			f.space.recordHintOrIndexResize(int64(len(dbKey)+len(value)), 0)
+			batch.Delete(dbKey)
+			if batch.Len() < entryDeletesPerBatch {
+				return nil
+			}
+			return f.flushDeletes(&batch)
+		})
+		if ignoreStopScan(err) != nil {
 			return err
 		}
-		if f.db.isClosing() {
-			return ErrClosed
-		}
-		if err := f.db.write(&batch); err != nil {
+		isLast := err == nil || id == math.MaxUint64
+		if err := f.flushDeletes(&batch); err != nil || isLast {
 			return err
 		}
-		batch.Reset()
+		rest.Start = record.AppendFieldKey(nil, id+1, "")
 	}
+}
 
-	if err := iter.Error(); err != nil {
-		return f.db.wrapAndReportReadError(err)
+const entryDeletesPerBatch = 1000
+
+// flushDeletes waits for admission control, and then writes and resets a batch.
+func (f *FieldIndexes) flushDeletes(batch *leveldb.Batch) error {
+	if batch.Len() == 0 {
+		return nil
 	}
-	if batch.Len() > 0 {
-		return f.db.write(&batch)
+	defer batch.Reset()
+	if err := f.db.admitIndexEntries(batch.Len()); err != nil {
+		return err
 	}
-	return nil
+	return f.db.write(batch)
 }

@@ -109,7 +109,12 @@ func (d *database) scanIndex(bounds util.Range, reverse bool, yield yieldEntry) 
 		return d.scanFromHead(scan, keys, yield)
 	}
 
-	more, delay, err := d.iterate(d.DB, keys, yield)
+	snapshot, err := d.GetSnapshot()
+	if err != nil {
+		return false, d.scanError(err)
+	}
+	defer snapshot.Release()
+	more, delay, err := d.iterate(snapshot, keys, yield)
 	if delay > d.slowScan {
 		d.scans.admit(keys)
 	}
@@ -185,27 +190,19 @@ func (d *database) iterate(reader dbReader, keys scanRange, yield yieldEntry) (m
 	defer d.largeScans.release(reserved)
 
 	started := time.Now()
-	iter := reader.NewIterator(&keys.Range, nil)
-	defer iter.Release()
-	first := iter.First
-	next := iter.Next
-	if keys.reverse {
-		first = iter.Last
-		next = iter.Prev
-	}
-
 	more = true
 	var expected time.Duration
-	for ok := first(); ok; ok = more && next() {
+	readErr := readRange(reader, keys, nil, func(dbKey, value []byte) bool {
 		yieldedAt := time.Since(started)
-		more, err = yield(iter.Key(), iter.Value())
+		more, err = yield(dbKey, value)
 		expected += scanTimePerEntry + time.Since(started) - yieldedAt
-		if err != nil {
-			return false, 0, err
-		}
+		return more && err == nil
+	})
+	if readErr != nil { // a corrupt block ends the iteration early
+		return false, 0, d.scanError(readErr)
 	}
-	if err := iter.Error(); err != nil { // a corrupt block ends the iteration early
-		return false, 0, d.scanError(err)
+	if err != nil {
+		return false, 0, err
 	}
 	return more, max(0, time.Since(started)-expected), nil
 }
