@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 
+	"github.com/syndtr/goleveldb/leveldb/comparer"
 	leveljournal "github.com/syndtr/goleveldb/leveldb/journal"
 )
 
@@ -95,6 +96,29 @@ func ParseManifestEdit(record []byte) (edit ManifestEdit, ok bool) {
 		}
 	}
 	return edit, ok
+}
+
+// EncodeSnapshot returns the edit as the first record of a manifest, which removes no tables. goleveldb
+// will number new files from nextFile on.
+func (e ManifestEdit) EncodeSnapshot(nextFile int64) (record []byte) {
+	numbers := func(values ...uint64) {
+		for _, n := range values {
+			record = binary.AppendUvarint(record, n)
+		}
+	}
+	bytesField := func(s []byte) {
+		numbers(uint64(len(s)))
+		record = append(record, s...)
+	}
+	numbers(fieldComparer)
+	bytesField([]byte(comparer.DefaultComparer.Name()))
+	numbers(fieldJournal, uint64(e.Journal), fieldNextFile, uint64(nextFile), fieldSequence, e.LastSequence)
+	for _, t := range e.Added {
+		numbers(fieldAddTable, uint64(t.Level), uint64(t.Number), uint64(t.Size))
+		bytesField(t.First)
+		bytesField(t.Last)
+	}
+	return record
 }
 
 // OnManifestEdit registers a function that receives each record that goleveldb appends to a

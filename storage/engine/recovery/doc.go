@@ -11,5 +11,6 @@
 //	journals.go  telling a torn write from lost records
 //	manifest.go  reading the manifest
 //	salvage.go   Salvage
+//	rebuild.go   writing a new manifest; levels.go finds a level for each table
 //	tables.go    rewriting a table without its corrupt blocks
 package recovery

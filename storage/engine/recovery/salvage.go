@@ -67,7 +67,7 @@ func repairAllTables(d *disk.Disk, validate Validator, log *slog.Logger) error {
 }
 
 // openOrRebuildManifest opens the database with its manifest if that is reliable. Otherwise it builds
-// a new one, which puts all tables on level 0 until they are compacted.
+// a new one.
 func openOrRebuildManifest(d *disk.Disk, options *opt.Options, log *slog.Logger) (db *leveldb.DB, err error) {
 	mismatch, err := describeManifestMismatch(d)
 	if err == nil && mismatch == "" {
@@ -77,11 +77,14 @@ func openOrRebuildManifest(d *disk.Disk, options *opt.Options, log *slog.Logger)
 		return db, err
 	}
 	log.Warn("rebuilding the manifest", "reason", mismatch, "error", err)
-	return leveldb.Recover(d, options)
+	if err := rebuildManifest(d, options); err != nil {
+		return nil, fmt.Errorf("rebuild the manifest: %w", err)
+	}
+	return leveldb.Open(d, options)
 }
 
-// describeManifestMismatch explains why the manifest is unreliable, or returns "". A reliable
-// manifest lists exactly the existing tables, with their sizes.
+// describeManifestMismatch explains why the manifest is unreliable, or returns "". All files that a
+// reliable manifest lists exist, with their sizes. Other tables are then unfinished or obsolete.
 func describeManifestMismatch(d *disk.Disk) (string, error) {
 	m, fd, err := readManifest(d)
 	if err != nil {
@@ -95,7 +98,7 @@ func describeManifestMismatch(d *disk.Disk) (string, error) {
 		return "", err
 	}
 	for table, size := range tables {
-		if m.tableSizes[table.Num] != size {
+		if listed, ok := m.tableSizes[table.Num]; ok && listed != size {
 			return fmt.Sprintf("%s does not list %s with %d bytes", fd, table, size), nil
 		}
 	}
