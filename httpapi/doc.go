@@ -40,6 +40,7 @@
 //	slow_log.go      the slow request log
 //	events.go        operator actions in the event history
 //	health.go        /livez, /readyz and /metrics
+//	standby.go       /livez while the node has no Server
 //	pages.go         the console, documentation and profiles
 //	malformed.go     problem documents for requests that net/http cannot parse
 package httpapi

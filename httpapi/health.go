@@ -12,7 +12,11 @@ import (
 
 // serveLiveness serves /livez, which succeeds as long as the process runs.
 func (s *Server) serveLiveness(c *call.Call) error {
-	return c.Response.SendJSON(http.StatusOK, map[string]string{"status": "alive", "version": s.config.Version})
+	return c.Response.SendJSON(http.StatusOK, livenessResponse(s.config.Version))
+}
+
+func livenessResponse(version string) map[string]string {
+	return map[string]string{"status": "alive", "version": version}
 }
 
 // serveReadiness serves /readyz, which succeeds if the node can serve requests. The response names the

@@ -23,6 +23,7 @@ import (
 
 	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/gossip"
+	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"
@@ -42,8 +43,9 @@ type Node struct {
 	failed chan error
 	secret *secret.Secret         // the cluster secret; nil if there is none
 	https  *port.CertificateFiles // from --http-cert; nil if derived from the secret
-	// history outlives a reopening of the store.
+	// history and standby, which owns the HTTP port, outlive a reopening of the store.
 	history *history.Recorder
+	standby *httpapi.Standby
 
 	cancel     context.CancelFunc // stops supervise and the background tasks
 	done       chan struct{}      // closed when supervise has ended
@@ -128,6 +130,10 @@ func (n *Node) Open() (err error) {
 			return err
 		}
 	}
+	if err := n.openStandby(); err != nil {
+		close(n.done)
+		return explainInUse(err)
+	}
 	in := n.newInstance(map[storage.ReopenCause]int{})
 	err = in.open()
 	if err != nil && in.store != nil {
@@ -142,7 +148,7 @@ func (n *Node) Open() (err error) {
 	}
 	if err != nil {
 		close(n.done)
-		return explainInUse(explainReadOnly(err))
+		return errors.Join(explainInUse(explainReadOnly(err)), n.standby.Close())
 	}
 	n.setInstance(in)
 	n.openHistory(in)
@@ -156,6 +162,22 @@ func (n *Node) Open() (err error) {
 	}
 	n.background.Go(func() { n.history.Run(ctx) })
 	go n.supervise(ctx, in)
+	return nil
+}
+
+// openStandby opens the HTTP port, so that /livez responds however long the store takes to open.
+func (n *Node) openStandby() error {
+	advertisedHost, _, err := parseAdvertise(n.config.Advertise)
+	if err != nil {
+		return err
+	}
+	unopened := n.newInstance(nil)
+	listener, err := unopened.listen(n.config.HTTP, "http")
+	if err != nil {
+		return err
+	}
+	names := append([]string{n.config.Name, advertisedHost}, n.config.HTTPNames...)
+	n.standby = httpapi.NewStandby(listener, Version(), unopened.httpsCertificateSource(names), n.log)
 	return nil
 }
 
@@ -232,6 +254,7 @@ func (n *Node) reopen(ctx context.Context, in *instance, cause storage.ReopenCau
 	n.instance = nil
 	n.closedReason = "the store is being reopened: " + why.Error()
 	n.mu.Unlock()
+	n.standby.Resume()
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), reopenDrain)
 	if err := in.close(stop); err != nil {
 		n.log.Info("the node did not close cleanly, which is expected here", "error", err)
@@ -319,9 +342,12 @@ func (n *Node) Failed() <-chan error { return n.failed }
 
 // Close stops the node: it tells the others, stops accepting requests, finishes those in flight
 // until ctx ends, and flushes. It returns when every goroutine that Open started has ended.
-func (n *Node) Close(ctx context.Context) error {
+func (n *Node) Close(ctx context.Context) (err error) {
 	if n.cancel != nil {
 		n.cancel()
+		// This comes first, so that clients connect to other nodes during the shutdown.
+		portErr := n.standby.Close()
+		defer func() { err = errors.Join(err, portErr) }()
 	}
 	n.background.Wait()
 	select {
