@@ -110,8 +110,8 @@ func TestCrashOfAllNodes(t *testing.T) {
 	require.NoError(t, node.Kill())
 	require.NoError(t, node.Start())
 	require.Eventually(t, func() bool {
-		response, err := http.Get(node.URL() + "/livez")
-		return err == nil && response.Body.Close() == nil
+		response, err := http.Get(node.URL() + "/readyz")
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
 	}, time.Minute, 50*time.Millisecond)
 
 	b := open(t, node.URL()+"/#/events")
