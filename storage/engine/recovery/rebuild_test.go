@@ -18,6 +18,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/table"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
@@ -93,7 +94,7 @@ func wantNewest(t *testing.T, db *leveldb.DB, newest map[string]version) {
 // Whatever the tables are, reads return the newest record of each key, also after compactions, and later
 // writes are newer still.
 func TestRebuiltManifestKeepsNewestRecords(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range uint64(effort.Pick(50, 300)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			files := memdisk.New()
 			newest := writeRandomTables(t, files, rand.New(rand.NewPCG(seed, 1)))
