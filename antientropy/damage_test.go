@@ -226,7 +226,7 @@ type failingLeafStore struct {
 	leaf int
 }
 
-func (s failingLeafStore) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
+func (s failingLeafStore) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, storage.ScannedObject, uint64) bool) ([]bool, error) {
 	if slices.Contains(leaves, s.leaf) {
 		return nil, errors.New("input/output error")
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // leafRange is a differing leaf, or a token range within one, with the local objects in it.
@@ -143,7 +144,7 @@ func (x *exchange) readLeaves(batch []leafRef) []*leafRange {
 		ranges[i] = &leafRange{leafRef: ref, intact: true}
 		ranges[i].from, ranges[i].to = ring.LeafTokens(ref.leaf)
 	}
-	addObject := func(i int, key ring.Key, _ []byte, digest uint64) bool {
+	addObject := func(i int, key ring.Key, _ storage.ScannedObject, digest uint64) bool {
 		ranges[i].objects = append(ranges[i].objects, localObject{key: key, digest: digest})
 		x.progress.Read++
 		return true

@@ -8,6 +8,7 @@ import (
 	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // Approximate limits on what EstimateGroupSizes reads in total.
@@ -103,7 +104,7 @@ func (r *Repairer) sampleGroup(group ring.ReplicaGroup, leaves []int, maxLeaves,
 		currentLeaf   int                    // index into sample
 		leavesRead    = float64(len(sample)) // fractional if the scan stops within a leaf
 	)
-	countObject := func(leafIndex int, key ring.Key, object []byte, _ uint64) bool {
+	countObject := func(leafIndex int, key ring.Key, object storage.ScannedObject, _ uint64) bool {
 		currentLeaf = leafIndex
 		if objects >= maxObjects && key.Token != previousToken {
 			// Assume that the rest of this leaf has the same density.
@@ -112,7 +113,7 @@ func (r *Repairer) sampleGroup(group ring.ReplicaGroup, leaves []int, maxLeaves,
 			return false
 		}
 		objects++
-		bytes += objectSize(key, object)
+		bytes += objectSize(key, nil) + object.Size
 		previousToken = key.Token
 		return true
 	}

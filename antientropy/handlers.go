@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // invalidRequest returns an error that wraps message.ErrMalformed.
@@ -236,7 +237,7 @@ func (d *leafDiffer) diff(items []listItem) []itemDiff {
 
 	previousItem := -1
 	var previousToken uint64
-	compareObject := func(i int, key ring.Key, object []byte, digest uint64) bool {
+	compareObject := func(i int, key ring.Key, object storage.ScannedObject, digest uint64) bool {
 		if key.Token < items[i].from || key.Token > items[i].to {
 			return true // keep reading: the leaf hash can only be verified after a complete read
 		}
@@ -253,16 +254,20 @@ func (d *leafDiffer) diff(items []listItem) []itemDiff {
 			return true
 		}
 
-		size := objectSize(key, object) + objectOverhead
+		size := objectSize(key, nil) + object.Size + objectOverhead
 		if size > d.bytesLeft && d.sentAny && !sharesToken {
 			diffs[i].partial = true
 			diffs[i].resume = key.Token
 			diffs = diffs[:i+1]
 			return false
 		}
+		encoded, ok := object.Load()
+		if !ok {
+			return true // the leaf is not intact
+		}
 		d.bytesLeft -= size
 		d.sentAny = true
-		diffs[i].objects = append(diffs[i].objects, message.Object{Key: key, Data: slices.Clone(object)})
+		diffs[i].objects = append(diffs[i].objects, message.Object{Key: key, Data: slices.Clone(encoded)})
 		return true
 	}
 	intact, err := d.store.ReadLeaves(items[0].group, leaves, compareObject)

@@ -69,7 +69,7 @@ type Trees interface {
 	// yield returns false, the current leaf and all later ones are reported as not intact.
 	ReadLeaves(
 		g ring.ReplicaGroup, leaves []int,
-		yield func(leafIndex int, key ring.Key, object []byte, digest uint64) bool,
+		yield func(leafIndex int, key ring.Key, object storage.ScannedObject, digest uint64) bool,
 	) (intact []bool, err error)
 
 	// Scrub scrubs a partition: it verifies the checksum of every object, and corrects leaf

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // timePerObject is how long a slowStore takes to read or merge an object.
@@ -22,9 +23,9 @@ const timePerObject = 50 * time.Microsecond
 
 type slowStore struct{ Store }
 
-func (s slowStore) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
+func (s slowStore) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, storage.ScannedObject, uint64) bool) ([]bool, error) {
 	count := 0
-	intact, err := s.Store.ReadLeaves(group, leaves, func(leafIndex int, key ring.Key, object []byte, digest uint64) bool {
+	intact, err := s.Store.ReadLeaves(group, leaves, func(leafIndex int, key ring.Key, object storage.ScannedObject, digest uint64) bool {
 		count++
 		return yield(leafIndex, key, object, digest)
 	})

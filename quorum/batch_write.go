@@ -116,7 +116,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 			continue
 		}
 		writes = append(writes, batchedWrite{write: w, item: p.item})
-		updates = append(updates, storage.Write{Key: w.key, Update: update})
+		updates = append(updates, storage.Write{Key: w.key, Update: update, Overwriter: &w.version})
 		size += len(p.item.Value.Bytes)
 	}
 	if len(writes) == 0 {
@@ -176,7 +176,7 @@ func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, 
 func (c *Coordinator) countForStep(updates []storage.Write) int {
 	size := 0
 	for i := range updates {
-		size += c.store.ReadSize(updates[i].Key, replica.LargeObject)
+		size += c.store.ReadSize(updates[i].Key)
 		if size >= api.MaxBatchBytes {
 			return i + 1
 		}

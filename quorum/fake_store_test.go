@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -194,13 +195,13 @@ func (s *memStore) admit(key ring.Key, old, next vclock.Object, copied bool) err
 	return nil
 }
 
-func (s *memStore) ReadSize(key ring.Key, negligible int) int {
+func (s *memStore) ReadSize(key ring.Key) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if slices.Contains(s.large, key) {
 		return 16 << 20
 	}
-	if size := len(s.objects[key]); size >= negligible {
+	if size := len(s.objects[key]); size >= record.SplitSize {
 		return size
 	}
 	return 0
@@ -341,7 +342,7 @@ func (s *memStore) MergeWrite(key ring.Key, object []byte) (more bool, err error
 func (s *memStore) WriteAll(writes []storage.Write) {
 	for i := range writes {
 		if w := &writes[i]; w.Update != nil {
-			w.Object, w.Digest, w.Err = s.Update(w.Key, w.Update)
+			w.Object, w.Digest, w.Err = s.Overwrite(w.Key, w.Overwriter, w.Update)
 		} else {
 			w.More, w.Err = s.MergeWrite(w.Key, w.Object)
 		}
@@ -356,7 +357,7 @@ func (s *memStore) stall() {
 	time.Sleep(time.Until(until))
 }
 
-func (s *memStore) Update(key ring.Key, fn func(old vclock.Object, timestampFloor uint64) (vclock.Object, error)) ([]byte, uint64, error) {
+func (s *memStore) Overwrite(key ring.Key, _ storage.Overwriter, fn func(old vclock.Object, timestampFloor uint64) (vclock.Object, error)) ([]byte, uint64, error) {
 	s.stall()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -517,6 +518,6 @@ func (s *memStore) WaivedBelow(ring.Key) register.Ballot { return register.Ballo
 
 func (s *memStore) SectorDigests([]int, int) ([]api.SectorDigest, uint64, bool) { return nil, 0, false }
 
-func (s *memStore) ReadLeaves(_ ring.ReplicaGroup, leaves []int, _ func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
+func (s *memStore) ReadLeaves(_ ring.ReplicaGroup, leaves []int, _ func(int, ring.Key, storage.ScannedObject, uint64) bool) ([]bool, error) {
 	return make([]bool, len(leaves)), nil
 }

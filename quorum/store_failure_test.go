@@ -17,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -421,7 +422,7 @@ func (f *filling) CheckRoom(bool) error {
 	return nil
 }
 
-func (f *filling) Update(ring.Key, func(vclock.Object, uint64) (vclock.Object, error)) ([]byte, uint64, error) {
+func (f *filling) Overwrite(ring.Key, storage.Overwriter, func(vclock.Object, uint64) (vclock.Object, error)) ([]byte, uint64, error) {
 	f.full = true
 	return nil, 0, purgedError{} // any error with NotApplied
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -29,9 +30,9 @@ func (s gatedStore) MergeWrite(key ring.Key, object []byte) (bool, error) {
 	return s.memStore.MergeWrite(key, object)
 }
 
-func (s gatedStore) Update(key ring.Key, fn func(vclock.Object, uint64) (vclock.Object, error)) ([]byte, uint64, error) {
+func (s gatedStore) Overwrite(key ring.Key, overwriter storage.Overwriter, fn func(vclock.Object, uint64) (vclock.Object, error)) ([]byte, uint64, error) {
 	<-s.through
-	return s.memStore.Update(key, fn)
+	return s.memStore.Overwrite(key, overwriter, fn)
 }
 
 // gated returns one of three nodes, during a ring change, with a gatedStore.

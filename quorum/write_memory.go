@@ -18,10 +18,6 @@ const (
 	// minReplacedBytes is the size below which an object needs no reservation. Batches may have thousands of
 	// such writes in progress.
 	minReplacedBytes = 16 << 10
-
-	// negligibleOnDisk spares small values a disk read for their size. Only one that compresses well can be
-	// larger than minReplacedBytes, and go unnoticed.
-	negligibleOnDisk = 128 << 10
 )
 
 // reserveReplaced waits until there is memory to read the key from all replicas, judging by the local one.
@@ -129,7 +125,7 @@ func (w *write) storedSize(ctx context.Context) int {
 	}
 	ctx, cancel := withHalfDeadline(ctx)
 	defer cancel()
-	size, err := runDiskWork(ctx, w.c, func() (int, error) { return w.c.store.ReadSize(w.key, negligibleOnDisk), nil })
+	size, err := runDiskWork(ctx, w.c, func() (int, error) { return w.c.store.ReadSize(w.key), nil })
 	if err != nil { // the disk stalls, and the write must reach its update, which leaves it to another owner
 		return 0
 	}

@@ -12,12 +12,11 @@ import (
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
-// The backlog is the highest of five terms. Each is scaled so that 1 is as pressing as one table in level 0.
+// The backlog is the highest of four terms. Each is scaled so that 1 is as pressing as one table in level 0.
 //
 //	term                  keeps this bounded                        at most
 //	tables in level 0     the tables that a read must search        no limit
 //	upperLevelsTerm       the work that has only moved to level 1   no limit
-//	largeValuesTerm       the memory of scans and compactions       maxPacingBacklog
 //	flushTerm             the wait for a free memtable              maxPacingBacklog
 //	manualCompactionTerm  the duration of a manual compaction       maxPacingBacklog
 //
@@ -33,17 +32,10 @@ const (
 	// slows writers down at a smaller level 1.
 	level1Tables = 8
 
-	// largeValueUnit is how many bytes of its largest value make a table of level 0 count once more. Each
-	// scan and compaction holds a value of every such table in memory.
-	largeValueUnit = 8 << 20
-
-	// maxLargeValueUnits limits the units of one table, so that an idle store stays below admission.Paced.
-	maxLargeValueUnits = 2
-
 	// urgentBacklog is the backlog from which compactions run at full speed, well before writes wait for them.
 	urgentBacklog = admission.Paced / 2
 
-	// maxPacingBacklog is the most that flushes, manual compactions and large values cause. That slows heavy
+	// maxPacingBacklog is the most that flushes and manual compactions cause. That slows heavy
 	// writers down, and affects nobody else.
 	maxPacingBacklog = int64(admission.MergesBuckets - 1)
 
@@ -59,9 +51,6 @@ type backlogMeter struct {
 	memtableBytes  int64
 	intendedLevel1 int64 // in bytes
 
-	largestBatch  atomic.Int64 // bytes, since the last flush
-	level0Largest []int64      // largestBatch for each table of level 0, oldest first; used only within recordLevels
-
 	ofLevels      atomic.Int64          // the highest of the terms that recordLevels computes
 	manualSince   atomic.Pointer[int64] // Disk.JournalOffset when a manual compaction began; nil if there is none
 	awaitingFlush atomic.Int64          // bytes of the batches that wait in reserveMemtable
@@ -70,13 +59,8 @@ type backlogMeter struct {
 
 // recordLevels takes the state after a flush or a compaction, and computes the terms that change only then.
 func (m *backlogMeter) recordLevels(level0Tables int, level1Bytes int64) {
-	for len(m.level0Largest) < level0Tables {
-		m.level0Largest = append(m.level0Largest, m.largestBatch.Swap(0))
-	}
-	m.level0Largest = m.level0Largest[len(m.level0Largest)-level0Tables:]
-
 	level0 := int64(level0Tables)
-	m.ofLevels.Store(max(level0, m.upperLevelsTerm(level0, level1Bytes), m.largeValuesTerm()))
+	m.ofLevels.Store(max(level0, m.upperLevelsTerm(level0, level1Bytes)))
 }
 
 func (m *backlogMeter) current() admission.Backlog {
@@ -89,15 +73,6 @@ func (m *backlogMeter) current() admission.Backlog {
 func (m *backlogMeter) upperLevelsTerm(level0Tables, level1Bytes int64) int64 {
 	bytesPerTable := max(m.intendedLevel1/level1Tables, m.memtableBytes) // bytes must not count more after they have moved
 	return (level0Tables + level1Bytes/bytesPerTable) / 2
-}
-
-// largeValuesTerm counts the tables of level 0, and those with large values several times.
-func (m *backlogMeter) largeValuesTerm() int64 {
-	var tables int64
-	for _, bytes := range m.level0Largest {
-		tables += 1 + min(bytes/largeValueUnit, maxLargeValueUnits)
-	}
-	return min(tables, maxPacingBacklog)
 }
 
 // flushTerm grows as the next memtable fills during a flush. It reaches its limit when that is full, at

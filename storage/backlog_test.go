@@ -102,16 +102,3 @@ func TestBackgroundWorkStopsWithAllOtherWrites(t *testing.T) {
 		s.db.runInBackground("build an index", func() error { return s.db.admitIndexEntries(1) })
 	})
 }
-
-func TestTablesWithLargeValuesCountMore(t *testing.T) {
-	withIdleStore(t, func(t *testing.T, s *Store, _ *memdisk.Disk) {
-		for i, bytes := range []int64{16 << 20, 8 << 20, 1 << 20} {
-			s.db.reserveMemtable(bytes)
-			s.db.releaseMemtable(bytes)
-			s.db.backlog.recordLevels(i+1, 0)
-		}
-		assert.EqualValues(t, 3+2+1, s.Backlog())
-		s.db.backlog.recordLevels(1, 0)
-		assert.EqualValues(t, 1, s.Backlog(), "after the older tables were compacted")
-	})
-}

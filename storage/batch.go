@@ -23,8 +23,8 @@ type Write struct {
 	// Object is the object to merge. After an update it is the stored object, which the caller owns.
 	Object []byte
 
-	// WaitUntil is until when a merge waits for memory, where MergeWrite would refuse it. It may be zero.
-	WaitUntil time.Time
+	// Overwriter is as in Objects.Overwrite. It may be nil.
+	Overwriter Overwriter
 
 	Digest uint64 // after an update: the digest of Object
 	More   bool   // after a merge: whether the store holds more than Object
@@ -82,13 +82,12 @@ func (o *Objects) WriteAll(writes []Write) {
 	}
 	defer o.db.refs.release()
 
-	arrivedAt := time.Now()
 	for len(pending) > 0 {
 		if err := o.db.checkWritable(); err != nil {
 			failWrites(pending, fmt.Errorf("write: %w", err))
 			return
 		}
-		pending = o.writeBatch(pending, arrivedAt)
+		pending = o.writeBatch(pending)
 	}
 }
 
@@ -99,7 +98,7 @@ func failWrites(writes []*Write, err error) {
 }
 
 // writeBatch performs as many writes as fit into one batch, and returns the others.
-func (o *Objects) writeBatch(writes []*Write, arrivedAt time.Time) (postponed []*Write) {
+func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 	locked, postponed := o.lockOnePerStripe(writes)
 
 	// goleveldb finds keys faster in ascending order.
@@ -112,7 +111,7 @@ func (o *Objects) writeBatch(writes []*Write, arrivedAt time.Time) (postponed []
 	for i, write := range locked {
 		// The size of an update is known only after it has run, so the batch is cut here.
 		isOverdue := i > 0 && time.Since(start) >= maxBatchDuration
-		holdsMemory := i > 0 && keyWrites[i-1].reserved > 0 // so it must not wait for more
+		holdsMemory := i > 0 && keyWrites[i-1].memory.bytes > 0 // so it must not wait for more
 		if shared.stagedBytes >= maxBatchBytes || isOverdue || holdsMemory {
 			postponed = append(slices.Clone(locked[i:]), postponed...)
 			for _, write := range locked[i:] {
@@ -126,11 +125,9 @@ func (o *Objects) writeBatch(writes []*Write, arrivedAt time.Time) (postponed []
 		w.shared = shared
 		keyWrites[i] = w
 		if write.Update != nil {
-			write.Object, write.Digest, write.Err = o.updateLocked(w, write.Update)
+			write.Object, write.Digest, write.Err = o.updateLocked(w, write.Overwriter, write.Update)
 			continue
 		}
-		w.mayBeRefused = start.After(write.WaitUntil)
-		w.arrivedAt = arrivedAt
 		var objectsMissing bool
 		write.More, objectsMissing, write.Err = o.mergeLocked(w, write.Object, fromClient)
 		if objectsMissing {

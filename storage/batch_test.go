@@ -127,5 +127,5 @@ func TestSlowUpdateEndsItsBatch(t *testing.T) {
 	for i := range 5 {
 		writes = append(writes, &Write{Key: testKey(i), Update: rejectSlowly})
 	}
-	assert.Len(t, s.writeBatch(writes, time.Now()), len(writes)-1, "postponed writes")
+	assert.Len(t, s.writeBatch(writes), len(writes)-1, "postponed writes")
 }

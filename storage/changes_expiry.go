@@ -178,7 +178,7 @@ func (c *ChangeLogs) backfillKey(ctx context.Context, log *changeLog, listingKey
 	stripe := c.db.stripeOf(key)
 	stripe.Lock()
 	defer stripe.Unlock()
-	object, err := c.db.loadObject(key)
+	object, err := c.db.loadVersions(key)
 	if err != nil {
 		return err
 	}

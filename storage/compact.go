@@ -63,7 +63,7 @@ func (d *DiskSpace) runReclaimLoop() {
 				d.garbage[i].Store(1 << 40)
 			}
 		}
-		err := errors.Join(d.reclaimChangeLogs(), d.compactSlowRange(offset), d.reclaimPartitions(offset))
+		err := errors.Join(d.reclaimChangeLogs(), d.compactSlowRange(offset), d.reclaimPartitions(offset), d.splitLargeRecords())
 		if err != nil && !d.db.isClosing() {
 			d.db.log.Warn("cannot reclaim the space of deleted data; retrying in a minute", "error", err)
 			d.db.sleep(maxRetryDelay)
@@ -221,10 +221,12 @@ func middleKey(keys util.Range, keyLen int) []byte {
 func (d *DiskSpace) partitionKeyRanges(from, to int) []util.Range {
 	partitions := d.groups.partitions
 	if from == partitions {
-		return []util.Range{*record.KeySpaceRange(record.SpaceFields), *record.KeySpaceRange(record.SpaceHint)}
+		hints := *record.KeySpaceRange(record.SpaceHint)
+		return []util.Range{*record.KeySpaceRange(record.SpaceFields), hints, record.PartsRange(hints)}
 	}
 
-	ranges := []util.Range{*record.DataRange(from*d.groups.leavesPerGroup, to*d.groups.leavesPerGroup)}
+	objects := *record.DataRange(from*d.groups.leavesPerGroup, to*d.groups.leavesPerGroup)
+	ranges := []util.Range{objects, record.PartsRange(objects)}
 	for _, space := range []byte{record.SpaceListing, record.SpaceGCQueue} {
 		keys := util.Range{Start: record.AppendPartitionPrefix(nil, space, from), Limit: []byte{space + 1}}
 		if to < partitions {

@@ -9,20 +9,15 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
-	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
 )
 
-// delayScan delays the first block that scan reads from a range. The reads for its reservation come before that.
-func (x rawIndex) delayScan(keys util.Range, delay time.Duration, scan func()) {
-	measure := func() { x.db.ScanOverrun(keys, largeObject) }
-	measure() // opens the tables
-	firstOfScan := int64(x.countReads(measure)) + 1
-
+// delayScan delays the first block that scan reads.
+func (x rawIndex) delayScan(delay time.Duration, scan func()) {
 	var reads atomic.Int64
 	defer x.files.Inject(func(op memdisk.Op, _ storage.FileDesc) error {
-		if op == memdisk.OpRead && reads.Add(1) == firstOfScan {
+		if op == memdisk.OpRead && reads.Add(1) == 1 {
 			time.Sleep(delay)
 		}
 		return nil
@@ -64,7 +59,7 @@ func TestSlowRangeIsCompacted(t *testing.T) {
 					require.Len(t, jobs, waiting)
 				}
 				for range 3 {
-					index.delayScan(rawRange("a", "z"), waiting*test.perEntry, poll)
+					index.delayScan(waiting*test.perEntry, poll)
 				}
 				before := index.countReads(poll)
 				require.NoError(t, index.PutMeta("other", make([]byte, test.written)))

@@ -16,7 +16,7 @@ import (
 func (s *Store) convertFormat1() error {
 	s.log.Info("converting the data directory from format 1")
 	// A ring that cannot be converted must leave the directory usable for the build that wrote it.
-	err := s.db.scan(record.KeySpaceRange(record.SpaceCallerMetadata), func(dbKey, value []byte) error {
+	err := s.db.scan(record.KeySpaceRange(record.SpaceFormerCallerMetadata), func(dbKey, value []byte) error {
 		_, err := format1.Convert(dbKey, value)
 		return err
 	})
@@ -27,7 +27,7 @@ func (s *Store) convertFormat1() error {
 		return err
 	}
 
-	for _, space := range []byte{record.SpaceData, record.SpaceHint, record.SpaceCallerMetadata} {
+	for _, space := range []byte{record.SpaceData, record.SpaceHint, record.SpaceFormerCallerMetadata} {
 		// Each batch has its own scan, because an open one keeps obsolete tables on disk.
 		for rest := record.KeySpaceRange(space); rest.Start != nil; {
 			rest.Start, err = s.convertBatch(rest)
@@ -53,7 +53,7 @@ func (s *Store) convertBatch(keys *util.Range) (next []byte, err error) {
 			return fmt.Errorf("record %x: %w", dbKey[:min(len(dbKey), 9)], err)
 		}
 		if !bytes.Equal(converted, value) {
-			putWithPadding(&batch, dbKey, converted)
+			batch.Put(dbKey, converted)
 		}
 		return nil
 	})

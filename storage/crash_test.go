@@ -17,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -95,7 +96,11 @@ func crashes(t *testing.T, seed uint64, every int) []crash {
 					k = ring.NewKey("people", fmt.Sprint(rng.IntN(50)))
 					enc = vclock.AppendObject(nil, update(t, s, k, jsonValue(`{"age":%d,"x":%d}`, rng.IntN(9), w)))
 				} else if rng.IntN(2) == 0 {
-					enc, err = put(s, k, strings.Repeat(string(rune('a'+i%26)), rng.IntN(900)))
+					size := rng.IntN(900)
+					if i%25 == 0 {
+						size = record.PartSize + size
+					}
+					enc, err = put(s, k, strings.Repeat(string(rune('a'+i%26)), size))
 				} else {
 					enc = object(vclock.Actor(w+1), rng.IntN(8)+1, fmt.Sprint("value ", w))
 					err = s.Merge(k, enc)

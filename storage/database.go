@@ -1,7 +1,7 @@
 package storage
 
 import (
-	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/rondodb/rondo/internal/admission"
 	"github.com/rondodb/rondo/internal/pacing"
@@ -53,12 +54,8 @@ type database struct {
 	stripes [stripeCount]stripe
 
 	// These limit the large objects and hints that are in memory. See large_objects.go.
-	largeReads    loadLimiter
-	largeRewrites loadLimiter
-	largeScans    loadLimiter
-	blindRewrites blindRewrites
-
-	paddedJournal atomic.Int64 // number of the newest journal that has padding; see padNewMemtable
+	largeReads    *semaphore.Weighted
+	largeRewrites *semaphore.Weighted
 
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
 	partitions atomic.Int64
@@ -88,9 +85,8 @@ func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache
 		writeBuffer:   cfg.WriteBuffer,
 		slowScan:      cfg.SlowScan,
 		cache:         objectCache,
-		largeReads:    newLoadLimiter(),
-		largeRewrites: newLoadLimiter(),
-		largeScans:    newLoadLimiter(),
+		largeReads:    semaphore.NewWeighted(maxLargeObjectBytes),
+		largeRewrites: semaphore.NewWeighted(maxLargeObjectBytes),
 		failure:       failureState{reports: make(chan *BrokenError, 1)},
 		large:         largeBatches{written: pacing.NewSignal()},
 		refs:          newRefCount(),
@@ -134,8 +130,11 @@ func (d *database) beginOperation(operation string) error {
 }
 
 // readRecord returns the value of a record, or nil if it does not exist.
-func (d *database) readRecord(dbKey []byte) ([]byte, error) {
-	value, err := d.Get(dbKey, nil)
+func (d *database) readRecord(dbKey []byte) ([]byte, error) { return d.readRecordFrom(d.DB, dbKey) }
+
+// readRecordFrom is readRecord for a reader that may be a snapshot.
+func (d *database) readRecordFrom(reader dbReader, dbKey []byte) ([]byte, error) {
+	value, err := reader.Get(dbKey, nil)
 	switch {
 	case err == nil:
 		return value, nil
@@ -155,61 +154,49 @@ func (d *database) readMetadata(name string, size int) ([]byte, error) {
 	return value, err
 }
 
-// readObject reads an object from disk and verifies its digest. value is the stored form, and object
-// is the part of it after the digest. All results are zero if the key does not exist.
-func (d *database) readObject(key ring.Key, dbKey []byte) (value, object []byte, digest uint64, err error) {
-	value, err = d.readRecord(dbKey)
-	if err != nil {
-		return nil, nil, 0, err
+// loadOutline returns the record of an object, without reading its large values. The result may point into value,
+// which may reuse buf. The caller holds the key's stripe. memory may be nil; afterwards it covers value.
+func (d *database) loadOutline(key ring.Key, dbKey, buf []byte, memory *reservation) (stored storedObject, value []byte, err error) {
+	stored = storedObject{key: key, dbKey: dbKey}
+	value, cached := d.cache.Get(buf[:0], key.Token, dbKey)
+	if cached && len(value) <= record.DigestLen {
+		return stored, value[:0], nil
+	}
+	if cached {
+		stored.Digest = binary.BigEndian.Uint64(value)
+		stored.Outline = value[record.DigestLen:]
+		stored.Size = len(stored.Outline)
+		stored.outline, err = vclock.DecodeObject(stored.Outline)
+		if err == nil && !record.NeedsSplit(stored.outline) { // otherwise only the record knows the parts
+			return stored, value, nil
+		}
+	}
+
+	d.reserveLookup(memory, key.Token)
+	stored, value, err = d.readStored(d.DB, key, dbKey)
+	if len(value) < largeObject {
+		memory.resize(0)
 	}
 	if value == nil {
-		return nil, nil, 0, nil
+		value = buf[:0]
 	}
-
-	object, digest, err = record.SplitAndVerifyValue(value)
-	if err != nil {
-		return nil, nil, 0, d.reportCorruptObject(key, err)
-	}
-	return value, object, digest, nil
+	return stored, value, err
 }
 
-// cachedValue returns the stored form of an object if it is cached. The result is empty if the key does not
-// exist, and may reuse buf. The caller holds the key's stripe.
-func (d *database) cachedValue(buf []byte, key ring.Key, dbKey []byte) (value []byte, ok bool) {
-	value, ok = d.cache.Get(buf[:0], key.Token, dbKey)
-	if !ok {
-		return buf[:0], false
-	}
-	if len(value) <= record.DigestLen {
-		return value[:0], true
-	}
-	return value, true
+// loadVersions returns an object that may lack its large values, and is empty if the key does not exist. The caller
+// holds the key's stripe.
+func (d *database) loadVersions(key ring.Key) (vclock.Object, error) {
+	stored, _, err := d.loadOutline(key, record.AppendDataKey(nil, key), nil, nil)
+	return stored.outline, err
 }
 
-// decodeValue decodes the stored form of an object. The object is empty if value is.
-func (d *database) decodeValue(key ring.Key, value []byte) (vclock.Object, error) {
-	if len(value) == 0 {
-		return vclock.Object{}, nil
-	}
-	object, err := vclock.DecodeObject(value[record.DigestLen:])
-	if err != nil {
-		return vclock.Object{}, d.reportCorruptObject(key, err)
-	}
-	return object, nil
-}
-
-// loadObject reads and decodes an object, which is empty if the key does not exist. The caller holds
-// the key's stripe.
+// loadObject is loadVersions with all values.
 func (d *database) loadObject(key ring.Key) (vclock.Object, error) {
-	dbKey := record.AppendDataKey(nil, key)
-	if value, ok := d.cachedValue(nil, key, dbKey); ok {
-		return d.decodeValue(key, value)
-	}
-	value, _, _, err := d.readObject(key, dbKey)
+	stored, _, err := d.loadOutline(key, record.AppendDataKey(nil, key), nil, nil)
 	if err != nil {
 		return vclock.Object{}, err
 	}
-	return d.decodeValue(key, value)
+	return d.wholeObject(d.DB, &stored)
 }
 
 // hasPrefix reports whether any database key has this prefix.
@@ -287,7 +274,7 @@ func (d *database) putSynced(dbKey, value []byte) error {
 	if len(value) == 0 {
 		batch.Delete(dbKey)
 	} else {
-		putWithPadding(&batch, dbKey, bytes.Clone(value))
+		batch.Put(dbKey, value)
 	}
 	return d.writeSynced(&batch)
 }
@@ -303,7 +290,6 @@ func (d *database) writeWithOptions(batch *leveldb.Batch, options *opt.WriteOpti
 	if d.disk.TakeSyncRecordDue() {
 		recovery.PutSyncRecord(batch, d.disk)
 	}
-	d.padNewMemtable(batch)
 
 	d.disk.BeginWrite()
 	d.scans.beginWrite(batch)

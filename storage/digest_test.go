@@ -143,11 +143,11 @@ func TestSlowReadDoesNotCacheOldDigest(t *testing.T) {
 	stripe := f.db.stripeOf(f.key)
 	generation := stripe.generation.Load()
 	dbKey := record.AppendDataKey(nil, f.key)
-	old, _, _, err := f.db.readObject(f.key, dbKey)
+	old, err := f.db.readWhole(f.key, dbKey, nil)
 	require.NoError(t, err)
 
 	written := mustPut(t, f.Store, f.key, oversized)
-	f.fillCache(f.key, dbKey, old, generation)
+	f.fillCache(f.key, dbKey, old, generation, f.db.cache.Set)
 	assert.Equal(t, ring.Digest(written), f.cachedDigest(t))
 }
 

@@ -30,7 +30,7 @@
 // A Store consists of parts with their own state. Each part uses only parts in lower rows:
 //
 //	Store         store.go, open.go, identity.go, unreadable.go, stats.go: wiring and lifecycle;
-//	              purge.go: deleting dropped buckets; convert.go: converting format 1
+//	              purge.go: deleting dropped buckets; convert.go, convert_large.go: converting earlier formats
 //	HintStore     hints.go, hint_stats.go: hints for other nodes
 //	TombstoneGC   tombstones.go, timestamps.go, shrink.go: garbage collection, expiry and eviction
 //	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths
@@ -45,10 +45,11 @@
 //	database      database.go, locks.go, background.go, failure.go: goleveldb, the object cache, the
 //	              lock stripes and failure reporting; scan.go, scan_cache.go: index scans;
 //	              compact_stagger.go: when goleveldb compacts; backlog.go: how far it is behind;
-//	              memtable.go: large batches that wait for a flush; large_objects.go: limits on loading large objects
+//	              memtable.go: large batches that wait for a flush; parts.go, parts_repair.go: large values;
+//	              large_objects.go: limits on loading them
 //	diskReserve   disk_reserve.go: when the disk counts as full, and which writes are then rejected
 //
-// An object and all records derived from it (Merkle leaf, listing entry, field index entries, and
+// An object and all records derived from it (parts, Merkle leaf, listing entry, field index entries, and
 // garbage collection queue entry) are written in one atomic batch under the key's lock stripe; see
 // commit.go. Package record defines the keys and values.
 package storage

@@ -294,8 +294,8 @@ func TestReadErrorDuringSuspend(t *testing.T) {
 		cfg := small(t, live)
 		s := mustOpen(t, cfg)
 		fillToDamage(t, s)
-		time.Sleep(time.Minute)             // until nothing is compacted
-		s.ReadSize(testKey(1), largeObject) // opens the table, so that the read of the object gets the error
+		time.Sleep(time.Minute) // until nothing is compacted
+		s.ReadSize(testKey(1))  // opens the table, so that the read of the object gets the error
 		var first, again atomic.Bool
 		defer live.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
 			switch {
@@ -339,6 +339,16 @@ type badReader struct {
 func (d *badSector) Open(fd storage.FileDesc) (storage.Reader, error) {
 	r, err := d.Disk.Open(fd)
 	return badReader{r, d, fd}, err
+}
+
+// Rename frees the name of the file, which a replacement then takes.
+func (d *badSector) Rename(from, to storage.FileDesc) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if from == d.file {
+		d.file = storage.FileDesc{}
+	}
+	return d.Disk.Rename(from, to)
 }
 
 func (r badReader) ReadAt(p []byte, off int64) (int, error) {
@@ -412,7 +422,8 @@ func TestQuarantinedFileWithCollectedObjects(t *testing.T) {
 			_, err = io.Copy(to, from)
 		}
 		require.NoError(t, err)
-		assert.NoError(t, s.mergeQuarantinedFile(disk.QuarantineName(fd)))
+		_, err = s.mergeQuarantinedFile(disk.QuarantineName(fd))
+		assert.NoError(t, err)
 	}
 	merged := 0
 	for i := range damageKeys {

@@ -96,8 +96,8 @@ func (h *HintStore) updateHintCounts(target *hintTarget, key ring.Key, oldHint, 
 		if record.HintHasObject(hint) {
 			h.withObject[partitionOf(key.Token, h.groups.partitions)].Add(delta)
 		}
-		if len(hint) >= largeHint {
-			h.addLargeBytes(key, int(delta)*len(hint))
+		if size := record.HintSize(nil, hint); size >= largeHint {
+			h.addLargeBytes(key, int(delta*size))
 		}
 		target.addToAgeBucket(record.HintCreationTime(hint), delta)
 	}
@@ -119,9 +119,8 @@ func (h *HintStore) HintedSize(key ring.Key) int {
 
 // sizeToReserve is HintedSize, but lets only a few hints be loaded at a time while their sizes are unknown.
 func (h *HintStore) sizeToReserve(key ring.Key) int {
-	const assumedSize = maxLargeObjectBytes / 4
 	if !h.counted.Load() {
-		return max(h.HintedSize(key), assumedSize)
+		return max(h.HintedSize(key), largeBlockBytes)
 	}
 	return h.HintedSize(key)
 }

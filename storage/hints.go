@@ -123,9 +123,10 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 	if err := h.groups.checkGeneration(key.Bucket); err != nil {
 		return fmt.Errorf("store hint: %w", err)
 	}
-	reserved := h.db.largeRewrites.acquire(h.sizeToReserve(key))
-	defer h.db.largeRewrites.release(reserved)
-	oldHint, err := h.db.readRecord(dbKey)
+	memory := reservation{limit: h.db.largeRewrites}
+	memory.resize(h.sizeToReserve(key))
+	defer memory.resize(0)
+	old, oldHint, err := h.db.readStored(h.db.DB, key, dbKey)
 	if err != nil {
 		return err
 	}
@@ -134,7 +135,7 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 	if err != nil {
 		return err
 	}
-	newHint, err := h.mergeHint(key, dbKey, oldHint, created, incoming)
+	newHint, merged, err := h.mergeHint(&old, oldHint, created, incoming)
 	if err != nil {
 		return err
 	}
@@ -149,7 +150,9 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 	}
 
 	var batch leveldb.Batch
-	putWithPadding(&batch, dbKey, newHint)
+	resetBatch(&batch, old.batchBytes(len(newHint)))
+	defer recycleBatch(&batch)
+	old.replace(&batch, newHint, merged, old.planParts(merged))
 	if incoming != nil { // the hint may be the only trace of the key, and is deleted on delivery
 		putHadKeysMarker(&batch, key.Bucket)
 	}
@@ -176,45 +179,41 @@ func (h *HintStore) byteLimitPerTarget() int64 {
 	return defaultHintLimit
 }
 
-// mergeHint returns the new value of a hint. oldHint is nil if there is none yet. The caller holds
-// the key's stripe.
-func (h *HintStore) mergeHint(key ring.Key, dbKey, oldHint []byte, created int64, incoming *vclock.Object) ([]byte, error) {
+// mergeHint returns the new record of a hint as it would be if it were not split, and its object. oldHint is nil if
+// there is none yet. The caller holds the key's stripe.
+func (h *HintStore) mergeHint(old *storedObject, oldHint []byte, created int64, incoming *vclock.Object) (hint []byte, merged vclock.Object, err error) {
 	version := rand.Uint64()
-	var oldObject *vclock.Object
-	if oldHint != nil {
-		var err error
-		oldObject, err = record.ParseObject(dbKey, oldHint)
-		if err != nil {
-			return nil, h.db.reportCorruptObject(key, err)
-		}
-		if version == record.HintVersion(oldHint) {
-			version++
-		}
+	if oldHint != nil && version == record.HintVersion(oldHint) {
+		version++
 	}
-	if incoming == nil && oldObject == nil {
-		return record.AppendHintHeader(make([]byte, 0, record.HintHeaderLen), created, version, record.HintReference), nil
+	hadObject := record.HintHasObject(oldHint)
+	if incoming == nil && !hadObject {
+		return record.AppendHintHeader(make([]byte, 0, record.HintHeaderLen), created, version, record.HintReference), merged, nil
 	}
 
-	var merged vclock.Object
 	if incoming != nil {
 		merged = *incoming
 	}
-	if oldObject != nil {
-		merged = vclock.MergeObjects(*oldObject, merged)
-	}
-	oldIsReference := oldHint != nil && oldObject == nil
-	if incoming == nil || oldIsReference {
-		local, err := h.db.loadObject(key)
+	if hadObject && !supersedes(merged, old.outline) {
+		oldObject, err := h.db.wholeObject(h.db.DB, old)
 		if err != nil {
-			return nil, err
+			return nil, merged, err
+		}
+		merged = vclock.MergeObjects(oldObject, merged)
+	}
+	oldIsReference := oldHint != nil && !hadObject
+	if incoming == nil || oldIsReference {
+		local, err := h.db.loadObject(old.key)
+		if err != nil {
+			return nil, merged, err
 		}
 		merged = vclock.MergeObjects(merged, local)
 	}
 
 	encoded := vclock.AppendObject(nil, merged)
-	hint := make([]byte, 0, record.HintHeaderLen+record.DigestLen+len(encoded))
+	hint = make([]byte, 0, record.HintHeaderLen+record.DigestLen+len(encoded))
 	hint = record.AppendHintHeader(hint, created, version, record.HintWithObject)
-	return record.AppendDigestAndObject(hint, encoded), nil
+	return record.AppendDigestAndObject(hint, encoded), merged, nil
 }
 
 // MergedHintedObject returns the merge of the objects that the hints for all targets carry for a
@@ -224,8 +223,9 @@ func (h *HintStore) MergedHintedObject(key ring.Key) (object []byte, digest uint
 		return nil, 0, ErrClosed
 	}
 	defer h.db.refs.release()
-	reserved := h.db.largeReads.acquire(h.sizeToReserve(key))
-	defer h.db.largeReads.release(reserved)
+	memory := reservation{limit: h.db.largeReads}
+	memory.resize(h.sizeToReserve(key))
+	defer memory.resize(0)
 
 	merged, err := h.mergeHintedObjects(key)
 	if err != nil || merged.Empty() {
@@ -238,18 +238,18 @@ func (h *HintStore) MergedHintedObject(key ring.Key) (object []byte, digest uint
 func (h *HintStore) mergeHintedObjects(key ring.Key) (merged vclock.Object, err error) {
 	for _, target := range h.targetIDs() {
 		dbKey := record.AppendHintKey(nil, target, key)
-		hint, err := h.db.readRecord(dbKey)
+		hint, err := h.db.readWhole(key, dbKey, nil)
 		if err != nil {
 			return merged, err
 		}
 		if !record.HintHasObject(hint) {
 			continue
 		}
-		hinted, err := record.ParseObject(dbKey, hint)
+		hinted, err := vclock.DecodeObject(hint[record.HintHeaderLen+record.DigestLen:])
 		if err != nil {
 			return merged, h.db.reportCorruptObject(key, err)
 		}
-		merged = vclock.MergeObjects(merged, *hinted)
+		merged = vclock.MergeObjects(merged, hinted)
 	}
 	return merged, nil
 }
@@ -268,11 +268,11 @@ func (h *HintStore) ScanHints(target ring.NodeID, after *ring.Key, yield func(Hi
 		keys.Start = append(record.AppendHintKey(nil, target, *after), 0)
 	}
 	err := h.db.scan(keys, func(dbKey, value []byte) error {
-		hint, err := h.resolveStoredHint(dbKey, value)
+		hint, exists, err := h.resolveStoredHint(dbKey, value)
 		if err != nil {
 			return err
 		}
-		if !yield(hint) {
+		if exists && !yield(hint) {
 			return errStopScan
 		}
 		return nil
@@ -283,22 +283,31 @@ func (h *HintStore) ScanHints(target ring.NodeID, after *ring.Key, yield func(Hi
 	return wrapError("read hints", err)
 }
 
-// resolveStoredHint parses a stored hint, and reads this node's replica if the hint refers to that.
-func (h *HintStore) resolveStoredHint(dbKey, value []byte) (Hint, error) {
-	_, key, err := record.ParseHint(dbKey, value)
+// resolveStoredHint parses a stored hint, and reads its large values, or this node's replica if the hint refers to
+// that. exists is false if the hint has been dropped meanwhile.
+func (h *HintStore) resolveStoredHint(dbKey, value []byte) (hint Hint, exists bool, err error) {
+	_, key, err := record.ParseHintKey(dbKey)
 	if err != nil {
-		return Hint{}, h.db.reportCorruptObject(key, err)
+		return Hint{}, false, h.db.reportCorruptObject(key, err)
 	}
-	hint := Hint{Key: key, Own: !record.HintHasObject(value), Version: record.HintVersion(value)}
+	stored, err := parseStored(key, dbKey, value)
+	if err != nil {
+		return Hint{}, false, h.db.reportCorruptObject(key, err)
+	}
+	if stored.IsSplit() {
+		value, err = h.db.readWhole(key, dbKey, nil)
+		if value == nil {
+			return Hint{}, false, err
+		}
+	}
+
+	hint = Hint{Key: key, Own: !record.HintHasObject(value), Version: record.HintVersion(value)}
 	if hint.Own {
 		hint.Object, err = h.objects.getWithoutCaching(key)
-		return hint, err
+		return hint, true, err
 	}
-	hint.Object, _, err = record.SplitAndVerifyValue(value[record.HintHeaderLen:])
-	if err != nil {
-		return Hint{}, h.db.reportCorruptObject(key, err)
-	}
-	return hint, nil
+	hint.Object = value[record.HintHeaderLen+record.DigestLen:]
+	return hint, true, nil
 }
 
 // DropHint deletes a hint if it still has this version. A hint that has changed since is kept.
@@ -312,19 +321,16 @@ func (h *HintStore) DropHint(target ring.NodeID, key ring.Key, version uint64) e
 	stripe := h.db.stripeOf(key)
 	stripe.Lock()
 	defer stripe.Unlock()
-	hint, err := h.db.readRecord(dbKey)
+	stored, hint, err := h.db.readStored(h.db.DB, key, dbKey)
 	if err != nil || hint == nil {
 		return err
-	}
-	if _, _, err := record.ParseHint(dbKey, hint); err != nil {
-		return h.db.reportCorruptObject(key, err)
 	}
 	if record.HintVersion(hint) != version {
 		return nil
 	}
 
 	var batch leveldb.Batch
-	batch.Delete(dbKey)
+	stored.replace(&batch, nil, vclock.Object{}, nil)
 	if err := h.db.write(&batch); err != nil {
 		return err
 	}

@@ -16,6 +16,29 @@ import (
 	"github.com/rondodb/rondo/storage/record"
 )
 
+// ScannedObject is an object that a scan has reached. Its large values are read only on demand.
+type ScannedObject struct {
+	Size int // of the encoding, in bytes
+
+	encoded []byte
+	load    func() ([]byte, error) // nil unless the object is split
+}
+
+// NewScannedObject returns an object that needs no further read.
+func NewScannedObject(encoded []byte) ScannedObject {
+	return ScannedObject{Size: len(encoded), encoded: encoded}
+}
+
+// Load returns the encoding, which is valid until the scan continues. If ok is false, a large value is unreadable.
+// The scan then reports that as it does for any other object.
+func (s ScannedObject) Load() (encoded []byte, ok bool) {
+	if s.load == nil {
+		return s.encoded, true
+	}
+	encoded, err := s.load()
+	return encoded, err == nil
+}
+
 // ReadLeaves calls yield for the objects of a group in the given leaves until yield returns false.
 // Leaves are numbered over the whole ring, as in ring.Leaf, and must be ascending. The objects come
 // in token order from one snapshot. at is the index in leaves; object is valid until yield returns.
@@ -29,7 +52,7 @@ import (
 // complete is false for a leaf whose objects do not match the tree, could not all be read, or were
 // not all visited. The absence of a key there proves nothing. Readable objects are yielded anyway,
 // and err reports only problems other than corruption.
-func (m *MerkleTrees) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(at int, key ring.Key, object []byte, digest uint64) bool) (complete []bool, err error) {
+func (m *MerkleTrees) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(at int, key ring.Key, object ScannedObject, digest uint64) bool) (complete []bool, err error) {
 	if err := m.db.beginOperation("read leaves"); err != nil {
 		return nil, err
 	}
@@ -69,7 +92,7 @@ func (m *MerkleTrees) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield fu
 		end = endOfContiguousLeaves(state, leaves, start)
 		current := start // index of the leaf that is being read
 		computed := make([]uint64, end-start)
-		visit := func(key ring.Key, object []byte, digest uint64) bool {
+		visit := func(key ring.Key, object ScannedObject, digest uint64) bool {
 			leaf := ring.Leaf(key.Token)
 			for leaves[current] < leaf {
 				current++
@@ -127,16 +150,30 @@ func endOfContiguousLeaves(state *groupState, leaves []int, start int) (end int)
 
 // scanObjects calls visit for the objects in a range until visit returns false. It counts, reports
 // and skips corrupt objects, and corrupt blocks as far as they can be detected.
-func (d *database) scanObjects(reader dbReader, keys *util.Range, options *opt.ReadOptions, visit func(key ring.Key, object []byte, digest uint64) bool) (corrupt int, err error) {
+func (d *database) scanObjects(reader dbReader, keys *util.Range, options *opt.ReadOptions, visit func(key ring.Key, object ScannedObject, digest uint64) bool) (corrupt int, err error) {
+	var loadErr error // other than corruption
+	defer func() { err = errors.Join(err, loadErr) }()
 	visitRecord := func(dbKey, value []byte) (more bool) {
 		key, keyErr := record.ParseDataKey(dbKey)
-		object, digest, valueErr := record.SplitAndVerifyValue(value)
+		stored, valueErr := record.ParseStoredObject(value)
 		if keyErr != nil || valueErr != nil {
 			corrupt++
 			_ = d.reportCorruptObject(key, cmp.Or(keyErr, valueErr))
 			return true
 		}
-		return visit(key, object, digest)
+		object := ScannedObject{Size: stored.Size, encoded: stored.Outline}
+		if stored.IsSplit() {
+			object.load = func() ([]byte, error) {
+				encoded, err := d.loadScanned(reader, key, dbKey, value)
+				if errors.Is(err, ErrCorrupt) {
+					corrupt++
+				} else if err != nil {
+					loadErr = err
+				}
+				return encoded, err
+			}
+		}
+		return visit(key, object, stored.Digest) && loadErr == nil
 	}
 
 	iter := reader.NewIterator(keys, options)
@@ -158,6 +195,19 @@ func (d *database) scanObjects(reader dbReader, keys *util.Range, options *opt.R
 	corrupt++
 	unreadable, err := d.scanPastCorruptBlock(reader, remaining, visitRecord)
 	return corrupt + unreadable, err
+}
+
+// loadScanned returns the encoding of a split object whose record is in a snapshot.
+func (d *database) loadScanned(snapshot dbReader, key ring.Key, dbKey, value []byte) ([]byte, error) {
+	stored, err := parseStored(key, dbKey, value)
+	if err != nil {
+		return nil, d.reportCorruptObject(key, err)
+	}
+	whole, err := d.loadParts(snapshot, &stored)
+	if err != nil {
+		return nil, err
+	}
+	return whole[record.DigestLen:], nil
 }
 
 // scanPastCorruptBlock continues a scan whose iterator has failed at a corrupt block. An iterator

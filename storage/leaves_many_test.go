@@ -35,7 +35,7 @@ func TestReadLeaves(t *testing.T) {
 			for _, most := range []int{len(want) + 1, len(want) / 2} {
 				var got []found
 				sound, err := s.Trees().ReadLeaves(c, leaves,
-					func(at int, key ring.Key, _ []byte, digest uint64) bool {
+					func(at int, key ring.Key, _ ScannedObject, digest uint64) bool {
 						got = append(got, found{at, key, digest})
 						return len(got) < most
 					})

@@ -18,8 +18,9 @@ import (
 // ReadLeaf is ReadLeaves for one leaf.
 func (s *Store) ReadLeaf(c ring.ReplicaGroup, leaf int, yield func(key ring.Key, object []byte, digest uint64) bool) (sound bool, err error) {
 	all, err := s.Trees().ReadLeaves(c, []int{leaf},
-		func(_ int, key ring.Key, object []byte, digest uint64) bool {
-			return yield(key, object, digest)
+		func(_ int, key ring.Key, object ScannedObject, digest uint64) bool {
+			encoded, ok := object.Load()
+			return !ok || yield(key, encoded, digest)
 		})
 	return err == nil && all[0], err
 }

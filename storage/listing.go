@@ -33,8 +33,7 @@ func newListingIndex(db *database, groups *groupTable) *ListingIndex {
 // partition and name. It covers the given partitions, which must be ascending, and starts after the
 // position (afterPartition, afterName). It stops when yield returns false. It may report the earlier
 // state of an object that changes meanwhile. Values that have expired by the time of the call count
-// as tombstones. yield may call the store, except Close. It should not start another scan, which
-// could wait for the memory that this one has reserved; see reserveScan.
+// as tombstones. yield may call the store, except Close.
 func (l *ListingIndex) List(bucket, prefix string, partitions []int, afterPartition int, afterName string, yield func(partition int, name string, state vclock.State) bool) error {
 	if err := l.db.beginOperation("list keys"); err != nil {
 		return err

@@ -123,8 +123,9 @@ func indexesWithFields(definitions map[string][]string) map[string][]fields.Inde
 // scan calls yield for every object, in token order, until it returns false.
 func scan(s *Store, yield func(key ring.Key, object []byte) bool) error {
 	damaged, err := s.db.scanObjects(s.db, util.BytesPrefix([]byte{record.SpaceData}), nil,
-		func(key ring.Key, object []byte, _ uint64) bool {
-			return yield(key, object)
+		func(key ring.Key, object ScannedObject, _ uint64) bool {
+			encoded, ok := object.Load()
+			return !ok || yield(key, encoded)
 		})
 	if damaged > 0 {
 		return ErrCorrupt

@@ -68,9 +68,6 @@ func (d *database) tryReserveMemtable(bytes int64) bool {
 }
 
 func (d *database) releaseMemtable(bytes int64) {
-	if bytes > d.backlog.largestBatch.Load() { // a lost update only makes the estimate lower
-		d.backlog.largestBatch.Store(bytes)
-	}
 	d.large.writing.Add(-bytes)
 	d.large.written.Notify()
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/internal/redact"
@@ -53,8 +52,7 @@ func (o *Objects) Merge(key ring.Key, object []byte) error {
 }
 
 // MergeWrite is Merge for a client's write. more reports whether the stored object now contains
-// more than object, such as a concurrent sibling. It may refuse a small write to a large object as
-// overloaded; see blindRewrites.
+// more than object, such as a concurrent sibling.
 func (o *Objects) MergeWrite(key ring.Key, object []byte) (more bool, err error) {
 	return o.merge(key, object, fromClient)
 }
@@ -68,14 +66,11 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 		return false, fmt.Errorf("merge: %w", err)
 	}
 
-	arrivedAt := time.Now()
 	w, err := o.beginWrite(key)
 	if err != nil {
 		return false, err
 	}
 	group := w.group
-	w.mayBeRefused = true
-	w.arrivedAt = arrivedAt
 	w.isRepair = source != fromClient
 	w.skipOnChange = w.isRepair && !o.recovery.CountsInReadQuorum(group)
 	more, objectsMissing, err := o.mergeLocked(w, object, source)
@@ -110,20 +105,16 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	if received.Empty() {
 		return false, false, nil
 	}
-	// A register replaces the stored one, and admission control delays a large write.
-	mayBeBlind := source == fromClient && !received.IsRegister() && len(encoded) < largeObject
-	w.mayBeRefused = w.mayBeRefused && mayBeBlind
 
-	if err := o.loadOldValue(w); err != nil {
-		return false, false, err
+	old, err := o.loadOldOutline(w)
+	if err == nil && w.lacksValues && (old.IsDocument() || received.IsDocument()) {
+		old, err = o.loadOldValues(w) // the checks for collected versions look at their fields
 	}
-	if w.isUnchangedBy(encoded) {
-		return false, false, o.countUnchangedWrite()
-	}
-
-	old, err := o.db.decodeValue(w.key, w.oldValue)
 	if err != nil {
 		return false, false, err
+	}
+	if w.isUnchangedBy(encoded) || w.lacksValues && hasSameVersions(old, received) {
+		return false, false, o.countUnchangedWrite()
 	}
 
 	if source == fromRemovedNode {
@@ -166,17 +157,27 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 		if lastWriteWins {
 			result = result.KeepNewestSibling()
 		}
-		w.newValue = vclock.AppendObject(w.newValue, result)
+		if w.lacksValues && hasSameVersions(old, result) {
+			return true, objectsMissing, o.countUnchangedWrite()
+		}
+		result, err = o.withOldValues(w, result)
+		if err != nil {
+			return false, objectsMissing, err
+		}
+		w.newValue = vclock.AppendObject(buffers.Grow(w.newValue, vclock.EncodedSize(result)), result)
 		more = !bytes.Equal(w.newValue[record.DigestLen:], encoded)
 	}
 
 	if w.isUnchangedBy(w.newValue[record.DigestLen:]) {
 		return more, objectsMissing, o.countUnchangedWrite()
 	}
-	if mayBeBlind && len(w.newValue) >= len(encoded)+largeObject {
-		o.db.blindRewrites.record()
-	}
 	return more, objectsMissing, o.replaceObject(w, w.newValue, old, result)
+}
+
+// hasSameVersions reports whether two objects are equal, without looking at their values. A dot has only one value.
+func hasSameVersions(a, b vclock.Object) bool {
+	omitValue := func(dst []byte, _ int) []byte { return dst }
+	return bytes.Equal(vclock.AppendObjectFunc(nil, a, omitValue), vclock.AppendObjectFunc(nil, b, omitValue))
 }
 
 // supersedes reports whether vclock.MergeObjects(stored, incoming) equals incoming. That is the case if

@@ -215,12 +215,8 @@ func (p *purge) deleteHints(ctx context.Context) error {
 }
 
 func (p *purge) deleteHint(target ring.NodeID, key ring.Key, dbKey, value []byte) error {
-	object, err := record.ParseObject(dbKey, value)
-	if err != nil {
-		return p.store.db.reportCorruptObject(key, err)
-	}
-	if object != nil && p.mustSave(key.Bucket) {
-		if err := p.options.Save(key, *object); err != nil {
+	if record.HintHasObject(value) && p.mustSave(key.Bucket) {
+		if err := p.saveHint(key, dbKey); err != nil {
 			return err
 		}
 	}
@@ -229,6 +225,19 @@ func (p *purge) deleteHint(target ring.NodeID, key ring.Key, dbKey, value []byte
 	}
 	p.options.Pace()
 	return nil
+}
+
+// saveHint saves the current object of a hint. That includes the object of any earlier version of the hint.
+func (p *purge) saveHint(key ring.Key, dbKey []byte) error {
+	hint, err := p.store.db.readWhole(key, dbKey, nil)
+	if err != nil || !record.HintHasObject(hint) {
+		return err
+	}
+	object, err := vclock.DecodeObject(hint[record.HintHeaderLen+record.DigestLen:])
+	if err != nil {
+		return p.store.db.reportCorruptObject(key, err)
+	}
+	return p.options.Save(key, object)
 }
 
 func (p *purge) deleteKeysWithValues(ctx context.Context, bucket string) error {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
-	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // ErrTreeNotReady means that a partition's Merkle trees are still being rebuilt from its objects.
@@ -318,20 +317,11 @@ func (m *MerkleTrees) repairGCEntry(queuedIn ring.ReplicaGroup, at uint64, key r
 // summarizeStoredObject returns the summary of the object on disk. ok is false if the object is
 // corrupt, which is left to its next reader to report. The caller holds the key's stripe.
 func (m *MerkleTrees) summarizeStoredObject(key ring.Key) (summary objectSummary, ok bool, err error) {
-	value, err := m.db.readRecord(record.AppendDataKey(nil, key))
+	dbKey := record.AppendDataKey(nil, key)
+	value, err := m.db.readRecord(dbKey)
 	if err != nil {
 		return objectSummary{}, false, err
 	}
-	if value == nil {
-		return objectSummary{}, true, nil
-	}
-	encoded, digest, err := record.SplitAndVerifyValue(value)
-	if err != nil {
-		return objectSummary{}, false, nil
-	}
-	object, err := vclock.DecodeObject(encoded)
-	if err != nil {
-		return objectSummary{}, false, nil
-	}
-	return summarizeObject(key, digest, object), true, nil
+	stored, err := parseStored(key, dbKey, value)
+	return summarizeObject(key, stored.Digest, stored.outline), err == nil, nil
 }

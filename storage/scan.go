@@ -183,12 +183,6 @@ func (d *database) scanFromHead(scan *cachedScan, keys scanRange, yield yieldEnt
 // The iterator is limited to the range: to find the next key beyond it, goleveldb would iterate over
 // all deleted entries in between, which may be millions.
 func (d *database) iterate(reader dbReader, keys scanRange, yield yieldEntry) (more bool, delay time.Duration, err error) {
-	reserved, err := d.reserveScan(keys.Range)
-	if err != nil {
-		return false, 0, err
-	}
-	defer d.largeScans.release(reserved)
-
 	started := time.Now()
 	more = true
 	var expected time.Duration

@@ -106,7 +106,7 @@ func (m *MerkleTrees) scrubObjectsStep(from, to int, result *ScrubResult) (next,
 	bucketToRegroup := ""
 	currentLeaf := from
 	next = to
-	visit := func(key ring.Key, object []byte, digest uint64) bool {
+	visit := func(key ring.Key, object ScannedObject, digest uint64) bool {
 		leaf := ring.Leaf(key.Token)
 		if leaf != currentLeaf && bytesRead >= scrubStepBytes {
 			next = leaf
@@ -114,7 +114,8 @@ func (m *MerkleTrees) scrubObjectsStep(from, to int, result *ScrubResult) (next,
 		}
 		currentLeaf = leaf
 		result.Objects++
-		bytesRead += record.DigestLen + len(object)
+		bytesRead += record.DigestLen + object.Size
+		object.Load() // verifies the large values
 
 		n := replicaCounts.get(key.Bucket).n
 		hashes := computed[leaf]

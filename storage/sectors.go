@@ -100,11 +100,11 @@ func (m *MerkleTrees) excludeHiddenObjects(snapshot dbReader, partition int) err
 		if err != nil {
 			return m.db.wrapAndReportReadError(err)
 		}
-		_, digest, err := record.SplitAndVerifyValue(value)
+		stored, err := record.ParseStoredObject(value)
 		if err != nil {
 			return m.db.reportCorruptObject(key, err)
 		}
-		hashes[key] = ring.LeafHash(key.Token, digest)
+		hashes[key] = ring.LeafHash(key.Token, stored.Digest)
 	}
 
 	for key, hash := range hashes {

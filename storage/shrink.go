@@ -142,7 +142,7 @@ func (o *Objects) shrinkExpired(key ring.Key, cutoff uint64) (shrunk, needsDelet
 		return false, false, err
 	}
 	defer o.endWrite(w)
-	old, err := o.loadOldObject(w)
+	old, err := o.loadOldOutline(w)
 	if err != nil {
 		return false, false, err
 	}
@@ -150,6 +150,10 @@ func (o *Objects) shrinkExpired(key ring.Key, cutoff uint64) (shrunk, needsDelet
 	if !changed {
 		isExpiredRegister := old.IsRegister() && old.Siblings[0].Expired(cutoff)
 		return false, isExpiredRegister || old.IsExpiredDocument(cutoff), nil
+	}
+	result, err = o.withOldValues(w, result)
+	if err != nil {
+		return false, false, err
 	}
 
 	w.skipOnChange = true                               // the expiry itself is reported

@@ -101,7 +101,7 @@ func (gc *TombstoneGC) backfillKey(listingKey, value []byte) error {
 	stripe := gc.db.stripeOf(key)
 	stripe.Lock()
 	defer stripe.Unlock()
-	object, err := gc.db.loadObject(key)
+	object, err := gc.db.loadVersions(key)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/engine/recovery"
@@ -31,7 +32,8 @@ type DiskSpace struct {
 
 	// These are used only by runReclaimLoop.
 	indexCompactions indexCompactions
-	lastHeavyWrites  time.Time // see shouldPauseCompaction
+	lastHeavyWrites  time.Time    // see shouldPauseCompaction
+	unsplit          []util.Range // see splitLargeRecords
 }
 
 func (d *DiskSpace) init(partitions int) { d.garbage = make([]atomic.Int64, partitions+1) }
@@ -47,17 +49,16 @@ func (d *DiskSpace) CheckRoom(isDelete bool) error {
 	return d.volume.checkRoomForClientWrite()
 }
 
-// ProbeSpace writes a test file as large as the journals and the padding of a new one, and returns nil
-// if that succeeds. The next Open needs that much space before it deletes what compactions have left
-// behind. The error wraps ErrFull if the volume is full. Any other error may mean that a quota or the
-// inodes are exhausted.
+// ProbeSpace writes a test file as large as the journals, and returns nil if that succeeds. The next Open needs
+// that much space before it deletes what compactions have left behind. The error wraps ErrFull if the volume is full.
+// Any other error may mean that a quota or the inodes are exhausted.
 func (d *DiskSpace) ProbeSpace() error {
 	if !d.db.refs.acquire() {
 		return ErrClosed
 	}
 	defer d.db.refs.release()
 
-	if err := d.writeTestFile(d.db.disk.JournalBytes() + memtablePaddingBytes); err != nil {
+	if err := d.writeTestFile(d.db.disk.JournalBytes()); err != nil {
 		return cmp.Or(d.volume.checkRoomForClientWrite(), fmt.Errorf("write test file: %w", err))
 	}
 	return nil

@@ -143,11 +143,11 @@ func (m *MerkleTrees) computeLeaf(leaf int) (hashes leafHashes, err error) {
 		if err != nil {
 			return m.db.reportCorruptObject(key, err)
 		}
-		_, digest, err := record.SplitAndVerifyValue(value)
+		stored, err := record.ParseStoredObject(value)
 		if err != nil {
 			return m.db.reportCorruptObject(key, err)
 		}
-		hashes[m.groups.bucketGrouping(key.Bucket).n] ^= ring.LeafHash(key.Token, digest)
+		hashes[m.groups.bucketGrouping(key.Bucket).n] ^= ring.LeafHash(key.Token, stored.Digest)
 		return nil
 	})
 	return hashes, wrapError("read leaf", err)

@@ -57,9 +57,13 @@ func inconsistent(s *Store) string {
 			bad = it.Error().Error()
 		}
 	}
-	all(record.SpaceData, func(k, v []byte) {
+	if problem := inconsistentParts(s); problem != "" {
+		return problem
+	}
+	all(record.SpaceData, func(k, _ []byte) {
 		key, err1 := record.ParseDataKey(k)
-		object, digest, err2 := record.SplitAndVerifyValue(v)
+		whole, _ := s.db.readWhole(key, k, nil) // an error leaves it invalid
+		object, digest, err2 := record.SplitAndVerifyValue(whole)
 		if err1 != nil || err2 != nil {
 			bad = fmt.Sprintf("object %x: %v, %v", k, err1, err2)
 			return

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -80,12 +81,18 @@ func (s *Store) repeatRead(failed *disk.ReadError) error {
 // mergeQuarantinedFiles retries the quarantined files until all are merged or the store is closed.
 func (s *Store) mergeQuarantinedFiles() {
 	backoff := pacing.Backoff{Initial: initialQuarantineDelay, Max: maxQuarantineDelay}
+	mergedAny := false
 	for s.db.sleep(backoff.Next()) {
 		files, err := s.db.disk.List(storage.TypeTemp)
 		for _, fd := range files {
-			if fileErr := s.mergeQuarantinedFile(fd); fileErr != nil {
+			merged, fileErr := s.mergeQuarantinedFile(fd)
+			mergedAny = mergedAny || merged
+			if fileErr != nil {
 				err = errors.Join(err, fmt.Errorf("%s: %w", fd, fileErr))
 			}
+		}
+		if err == nil && mergedAny {
+			err = s.db.scan(record.KeySpaceRange(record.SpaceParts), func(partKey, _ []byte) error { return s.db.deleteIfOrphaned(partKey) })
 		}
 		if err == nil {
 			return
@@ -94,45 +101,73 @@ func (s *Store) mergeQuarantinedFiles() {
 	}
 }
 
-// mergeQuarantinedFile merges the objects and hints of a file into the store, and deletes the file.
-func (s *Store) mergeQuarantinedFile(fd storage.FileDesc) error {
+// mergeQuarantinedFile merges the objects and hints of a file into the store, and deletes the file. It may leave
+// orphaned parts, because another file may have the rest of their values.
+func (s *Store) mergeQuarantinedFile(fd storage.FileDesc) (isMerged bool, err error) {
 	file, err := s.db.disk.Storage.Open(fd)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer file.Close()
 
 	merged := 0
+	splitRecords := map[string][][]byte{} // by database key
 	_, err = recovery.ScanTableRecords(file, fd, record.Validate, func(internalKey, value []byte) error {
 		dbKey := disk.UserKey(internalKey)
-		key, dataErr := record.ParseDataKey(dbKey)
-		target, hintedKey, hintErr := record.ParseHintKey(dbKey)
-		var err error
 		switch {
 		case len(value) == 0: // a deletion
 			return nil
-		case dataErr == nil:
-			err = s.Merge(key, value[record.DigestLen:])
-		case hintErr == nil && record.HintHasObject(value): // may be the only replica left
-			err = s.hints.AddHint(target, hintedKey, value[record.HintHeaderLen+record.DigestLen:])
-		default:
+		case dbKey[0] == record.SpaceParts:
+			return s.db.putBackPart(dbKey, value, splitRecords)
+		case dbKey[0] != record.SpaceData && dbKey[0] != record.SpaceHint:
+			return nil
+		}
+		stored, _, err := record.ParseObject(dbKey, value)
+		if err != nil || stored.Size == 0 {
+			return err
+		}
+		if stored.IsSplit() {
+			splitRecords[string(dbKey)] = append(splitRecords[string(dbKey)], bytes.Clone(value))
 			return nil
 		}
 		merged++
-
-		var collected *collectedError
-		if errors.As(err, &collected) {
-			return nil
-		}
-		return err
+		return s.mergeRegained(dbKey, stored.Outline)
 	})
 	if recovery.IsCorruption(err) && fd.Num&recovery.RepairFlag == 0 {
 		s.log.Warn("keeping a quarantined file from which nothing can be merged", "file", fd.String())
-		return nil
+		return false, nil
 	}
 	if err != nil && !recovery.IsCorruption(err) {
-		return err
+		return false, err
+	}
+
+	for dbKey, records := range splitRecords {
+		for _, value := range records {
+			_, object, err := s.db.readIfComplete([]byte(dbKey), value)
+			if err == nil && object != nil {
+				merged++
+				err = s.mergeRegained([]byte(dbKey), object)
+			}
+			if err != nil {
+				return false, err
+			}
+		}
 	}
 	s.log.Info("merged a quarantined file that is readable again", "file", fd.String(), "objects", merged)
-	return s.db.disk.Storage.Remove(fd)
+	return true, s.db.disk.Storage.Remove(fd)
+}
+
+// mergeRegained merges an object from a quarantined file into the object or the hint with a valid database key.
+func (s *Store) mergeRegained(dbKey, object []byte) error {
+	if target, key, err := record.ParseHintKey(dbKey); err == nil { // it may be the only replica left
+		return s.hints.AddHint(target, key, object)
+	}
+	key, err := record.ParseDataKey(dbKey)
+	if err == nil {
+		err = s.Merge(key, object)
+	}
+	if _, isCollected := errors.AsType[*collectedError](err); isCollected {
+		return nil
+	}
+	return err
 }

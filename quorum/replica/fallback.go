@@ -37,7 +37,7 @@ func (r *Replica) ServeFallback(ringVersion uint64, req *FallbackRequest) (Fallb
 	size := r.store.HintedSize(req.Key)
 	if req.Leftover {
 		read = r.store.Get
-		size = r.store.ReadSize(req.Key, message.SmallObject)
+		size = r.store.ReadSize(req.Key)
 	}
 	if req.Limit > 0 && size >= req.Limit {
 		response.Size = size

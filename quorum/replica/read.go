@@ -55,7 +55,7 @@ func (r *Replica) sizeOverLimit(key ring.Key, limit int) int {
 	if limit == 0 {
 		return 0
 	}
-	if size := r.store.ReadSize(key, message.SmallObject); size >= limit {
+	if size := r.store.ReadSize(key); size >= limit {
 		return size
 	}
 	return 0
@@ -218,7 +218,7 @@ func (r *Replica) admitFromDisk(ctx context.Context, limit *readLimit, k BatchKe
 	if size := limit.sizeIfReached(k.WithObject); size > 0 {
 		return size, false
 	}
-	size = r.store.ReadSize(k.Key, message.SmallObject)
+	size = r.store.ReadSize(k.Key)
 	return size, size < LargeObject && limit.admit(ctx, k.WithObject, size, 0)
 }
 

@@ -214,7 +214,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 			}
 		}
 		if req.MaxBytes > 0 && req.listsWholePartitions() {
-			entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position), LargeObject)
+			entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position))
 			s.totalSize += entry.Size
 		}
 		s.response.Entries = append(s.response.Entries, entry)
@@ -259,7 +259,7 @@ func (s *scanner) completeGroupEntry(ctx context.Context, entry *ScanEntry) (fit
 // salvageObject sets the object and the digest of an entry, and reports whether they fit. It cannot leave an
 // object to a quorum read.
 func (s *scanner) salvageObject(ctx context.Context, key ring.Key, entry *ScanEntry) (fits bool, err error) {
-	total := s.objectBytes + s.replica.store.ReadSize(key, LargeObject)
+	total := s.objectBytes + s.replica.store.ReadSize(key)
 	if s.objectBytes > 0 && total > MaxScanBytes {
 		return false, nil
 	}

@@ -27,19 +27,20 @@ type Local interface {
 	// Get reads an object. The caller may keep the bytes, but must not modify them.
 	Get(key ring.Key) (object []byte, digest uint64, err error)
 
-	// ReadSize returns an upper bound of the size of an object, without reading it. It may return less for
-	// one below negligible bytes, which must be at least 16 KiB. It may wait for the disk.
-	ReadSize(key ring.Key, negligible int) int
+	// ReadSize returns the size of an object without reading its large values. It may return 0 for one whose values
+	// have less than 32 KiB. It may wait for the disk.
+	ReadSize(key ring.Key) int
 
 	// MergeWrite merges object into the stored object, and reports whether the store now holds more than
 	// object. Once it returns, the write survives a crash of the process. It survives a power loss
 	// only after Sync. The store does not retain the slice.
 	MergeWrite(key ring.Key, object []byte) (more bool, err error)
 
-	// Update atomically replaces the stored object with the result of fn, and returns its encoding.
+	// Overwrite atomically replaces the stored object with the result of fn, and returns its encoding.
 	// New versions must have timestamps later than timestampFloor. fn is called at most once. If it
-	// fails, nothing changes and its error is returned unchanged. Update is as durable as MergeWrite.
-	Update(key ring.Key, fn func(old vclock.Object, timestampFloor uint64) (vclock.Object, error)) (object []byte, digest uint64, err error)
+	// fails, nothing changes and its error is returned unchanged. It is as durable as MergeWrite. fn
+	// gets no large value if overwriter ignores them.
+	Overwrite(key ring.Key, overwriter storage.Overwriter, fn func(old vclock.Object, timestampFloor uint64) (vclock.Object, error)) (object []byte, digest uint64, err error)
 
 	// WriteAll performs many merges and updates at a fraction of their cost. Each write has its own
 	// result.
@@ -79,7 +80,7 @@ type Local interface {
 	SectorDigests(partitions []int, n int) (sectors []api.SectorDigest, runID uint64, ready bool)
 
 	// ReadLeaves yields the objects in ascending Merkle leaves, in token order; see storage.MerkleTrees.
-	ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(at int, key ring.Key, object []byte, digest uint64) bool) (complete []bool, err error)
+	ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(at int, key ring.Key, object storage.ScannedObject, digest uint64) bool) (complete []bool, err error)
 
 	// AddHint records that target lacks a write of key. An owner passes a nil object, and its own
 	// replica is read at handoff. A fallback replica passes the object, which may be the only copy.
@@ -87,7 +88,7 @@ type Local interface {
 	// After an error for which message.NotApplied is true, nothing was stored.
 	AddHint(target ring.NodeID, key ring.Key, object []byte) error
 
-	// UpdateHint is Update for the object that this node keeps for target as a fallback replica.
+	// UpdateHint is Overwrite for the object that this node keeps for target as a fallback replica.
 	UpdateHint(target ring.NodeID, key ring.Key, fn storage.HintUpdate) (object []byte, err error)
 
 	// MergedHintedObject returns the merge of the objects of key that are kept for other nodes,

@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -55,8 +56,12 @@ func (s *SubsectorSummary) add(key ring.Key, encoded []byte, digest uint64, now 
 // there are too many, or if an object may be missing.
 func (s *scanner) summarizeSubsectors(ctx context.Context, partitions []int) error {
 	var subsectors []SubsectorSummary
-	add := func(_ int, key ring.Key, encoded []byte, digest uint64) bool {
+	add := func(_ int, key ring.Key, object storage.ScannedObject, digest uint64) bool {
 		if !ring.IsHiddenBucket(key.Bucket) {
+			encoded, ok := object.Load()
+			if !ok {
+				return false
+			}
 			subsector := ring.Subsector(key.Token)
 			if len(subsectors) == 0 || subsectors[len(subsectors)-1].Subsector != subsector {
 				subsectors = append(subsectors, SubsectorSummary{SubsectorDigest: api.SubsectorDigest{Subsector: subsector}})

@@ -84,6 +84,11 @@ func extractFields(object vclock.Object, indexes ...Index) (documents []map[stri
 	return documents
 }
 
+// MayHaveFields reports whether the index entries of an object depend on its values.
+func MayHaveFields(object vclock.Object) bool {
+	return object.IsDocument() || slices.ContainsFunc(object.Siblings, func(s vclock.Sibling) bool { return api.IsJSON(s.ContentType) })
+}
+
 // mergeableFields is extractFields for an object of a merge bucket.
 func mergeableFields(object vclock.Object, paths []string) (documents []map[string]json.RawMessage) {
 	release := document.Reserve(object.Siblings)

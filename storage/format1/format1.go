@@ -24,7 +24,7 @@ func Convert(dbKey, value []byte) ([]byte, error) {
 		return convertObject(value)
 	case record.SpaceHint:
 		return convertHint(dbKey, value)
-	case record.SpaceCallerMetadata:
+	case record.SpaceFormerCallerMetadata:
 		return convertMetadata(string(dbKey[1:]), value)
 	}
 	return value, nil

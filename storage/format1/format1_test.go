@@ -26,15 +26,15 @@ func storedMetadata(t *testing.T, name string) []byte {
 	db, err := leveldb.OpenFile(filepath.Join(dirs, "n1", "db"), nil)
 	require.NoError(t, err)
 	defer db.Close()
-	value, err := db.Get(record.CallerMetadataKey(name), nil)
+	value, err := db.Get(metadataKey(name), nil)
 	require.NoError(t, err)
 	return value
 }
 
 func mustConvert(t *testing.T, name string, value []byte) []byte {
-	converted, err := Convert(record.CallerMetadataKey(name), value)
+	converted, err := Convert(metadataKey(name), value)
 	require.NoError(t, err)
-	again, err := Convert(record.CallerMetadataKey(name), converted)
+	again, err := Convert(metadataKey(name), converted)
 	require.NoError(t, err)
 	require.Equal(t, converted, again, "a second conversion")
 	return converted
@@ -75,4 +75,8 @@ func TestUnconvertibleLayoutsAreRefused(t *testing.T) {
 	body := layout[:len(layout)-8]
 	_, err = convertLayout(binary.BigEndian.AppendUint64(body, ring.Digest(body)))
 	assert.ErrorContains(t, err, "run all nodes with that commit once")
+}
+
+func metadataKey(name string) []byte {
+	return append([]byte{record.SpaceFormerCallerMetadata}, name...)
 }

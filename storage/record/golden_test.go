@@ -17,6 +17,10 @@ func TestGoldenSamples(t *testing.T) {
 	listing := func(name string, entry ListingEntry) golden.Sample {
 		return golden.Exact(name, entry, entry.Append(nil), ParseListingEntry)
 	}
+	padding := func(name string, dbKey []byte) golden.Sample { // no longer written, but still valid
+		return golden.Exact(name, dbKey, dbKey, func(b []byte) ([]byte, error) { return b, Validate(b, make([]byte, 4096)) })
+	}
+	split := StoredObject{Digest: 1, Size: 300, Outline: []byte("outline"), Values: []ValueRef{{Sibling: 2, Size: 200, Hash: 3, ID: 4}}}
 	golden.Check(t,
 		golden.Constant("key space data", SpaceData),
 		golden.Constant("key space listing", SpaceListing),
@@ -24,7 +28,13 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("key space gc", SpaceGCQueue),
 		golden.Constant("key space fields", SpaceFields),
 		golden.Constant("key space hint", SpaceHint),
-		golden.Constant("key space caller", SpaceCallerMetadata),
+		golden.Constant("key space caller", SpaceFormerCallerMetadata),
+		golden.Constant("key space caller since format 13", SpaceCallerMetadata),
+		golden.Constant("key space parts", SpaceParts),
+		golden.Constant("size of a part", PartSize),
+		golden.Bytes("part key", AppendPartKey(nil, AppendDataKey(nil, key), 1, 2)),
+		golden.Bytes("key of the copy of a record", AppendPartKey(nil, AppendDataKey(nil, key), CopyID, 0)),
+		golden.Exact("split object", split, AppendSplitObject(nil, split), ParseStoredObject),
 		golden.Constant("key space metadata", SpaceMetadata),
 		golden.Constant("metadata partitions", MetaPartitions),
 		golden.Constant("metadata last-start", MetaLastStart),
@@ -50,9 +60,9 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Bytes("sibling expiry key", SiblingExpiryKey(4, "bucket", "name")),
 		golden.Wire("change", Change{Offset: 1, Names: []string{"k", "l"}}),
 		golden.Bytes("change log parts", []byte{LogTrimMark, LogChanges, LogExpiries, LogBackfill}),
-		golden.Bytes("padding key of objects", PaddingKey(SpaceData)),
-		golden.Bytes("padding key of hints", PaddingKey(SpaceHint)),
-		golden.Bytes("padding key of caller metadata", PaddingKey(SpaceCallerMetadata)),
+		padding("padding key of objects", AllLogsRange().Limit),
+		padding("padding key of hints", []byte("g")),
+		padding("padding key of caller metadata", []byte("l")),
 		golden.Bytes("change log key", LogKey(1, LogExpiries, 2, "name")),
 		golden.Exact("data key", key, AppendDataKey(nil, key), ParseDataKey),
 		golden.Bytes("data value", AppendDigestAndObject(nil, []byte("object"))),

@@ -98,10 +98,14 @@ func HintHasObject(hint []byte) bool {
 	return len(hint) > HintHeaderLen && hintKind(hint) == HintWithObject
 }
 
-// HintSize returns the approximate size of a hint on disk, or 0 if hint is nil.
+// HintSize returns the approximate size of a hint on disk, including its parts, or 0 if hint is nil.
 func HintSize(dbKey, hint []byte) int64 {
 	if hint == nil {
 		return 0
+	}
+	if HintHasObject(hint) && isSplit(hint[HintHeaderLen:]) {
+		objectSize, _ := binary.Uvarint(hint[HintHeaderLen+DigestLen+1:])
+		return int64(len(dbKey)+HintHeaderLen+DigestLen) + int64(objectSize)
 	}
 	return int64(len(dbKey) + len(hint))
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/disk"
@@ -33,33 +34,53 @@ func SplitAndVerifyValue(value []byte) (object []byte, digest uint64, err error)
 	return object, digest, nil
 }
 
-// ParseObject validates a record of SpaceData or SpaceHint and decodes its object. It returns nil
-// for a hint that carries no object.
-func ParseObject(dbKey, value []byte) (*vclock.Object, error) {
-	if dbKey[0] == SpaceData {
-		if _, err := ParseDataKey(dbKey); err != nil {
-			return nil, err
-		}
-		return decodeValue(value)
-	}
+// StoredObject is an object in its stored form. It is zero if there is none.
+type StoredObject struct {
+	Digest uint64 // of the whole encoded object
+	Size   int    // of the whole encoded object, in bytes
 
-	if _, _, err := ParseHint(dbKey, value); err != nil {
-		return nil, err
-	}
-	if !HintHasObject(value) {
-		return nil, nil
-	}
-	return decodeValue(value[HintHeaderLen:])
+	// Outline is the encoded object without the Values. It points into the record.
+	Outline []byte
+
+	// Values are the values that are stored in parts, in the order of their siblings; see parts.go.
+	Values []ValueRef
 }
 
-func decodeValue(value []byte) (*vclock.Object, error) {
-	encoded, _, err := SplitAndVerifyValue(value)
+// IsSplit reports whether some values are stored in parts.
+func (s *StoredObject) IsSplit() bool { return len(s.Values) > 0 }
+
+// ParseStoredObject parses the stored form of an object, split or not. If its checksum does not match, the error
+// wraps disk.ErrCorrupt.
+func ParseStoredObject(value []byte) (StoredObject, error) {
+	if isSplit(value) {
+		return parseSplitObject(value)
+	}
+	object, digest, err := SplitAndVerifyValue(value)
+	return StoredObject{Digest: digest, Size: len(object), Outline: object}, err
+}
+
+// ParseObject validates a record of SpaceData or SpaceHint and decodes its outline. The results are zero for a
+// hint that carries no object.
+func ParseObject(dbKey, value []byte) (stored StoredObject, outline vclock.Object, err error) {
+	if dbKey[0] == SpaceHint {
+		if _, _, err := ParseHint(dbKey, value); err != nil || !HintHasObject(value) {
+			return stored, outline, err
+		}
+		value = value[HintHeaderLen:]
+	}
+	stored, err = ParseStoredObject(value)
 	if err != nil {
-		return nil, err
+		return stored, outline, err
 	}
-	object, err := vclock.DecodeObject(encoded)
-	if err == nil && object.Empty() {
-		err = errors.New("empty object")
+	outline, err = vclock.DecodeObject(stored.Outline)
+	if err != nil {
+		return stored, outline, err
 	}
-	return &object, err
+	if outline.Empty() {
+		return stored, outline, errors.New("empty object")
+	}
+	if slices.ContainsFunc(stored.Values, func(ref ValueRef) bool { return ref.Sibling >= len(outline.Siblings) }) {
+		return stored, outline, errors.New("a large value has no sibling")
+	}
+	return stored, outline, nil
 }

@@ -61,7 +61,7 @@ var divergedRows = []row{
 	{"lww-get-all", "get", "lww", "GET /v1/kv/lww/$key?r=all", "", returnsValues},
 }
 
-// hintedRows scan the index that precedes the hints, so padding must keep the hints out of the blocks that they load.
+// hintedRows scan the index that precedes the hints, and must load none of their large values.
 // Each client has its own range, so that they share no cached result.
 var hintedRows = []row{
 	{"index-beside-hints", "list", "sloppy", "GET /v1/kv/light?by=t&is=$client", "", needsAdmin},

@@ -116,7 +116,7 @@ func (s *Store) Leaves(dst []uint64, group ring.ReplicaGroup) []uint64 {
 }
 
 // ReadLeaves yields the readable objects of some leaves, and reports which leaves were complete.
-func (s *Store) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, []byte, uint64) bool) ([]bool, error) {
+func (s *Store) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int, ring.Key, storage.ScannedObject, uint64) bool) ([]bool, error) {
 	complete := make([]bool, len(leaves))
 	var failures error
 	for i, leaf := range leaves {
@@ -124,7 +124,7 @@ func (s *Store) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield func(int
 		objects, matchesHash, err := s.readLeaf(group, leaf)
 		for _, key := range slices.SortedFunc(maps.Keys(objects), CompareKeys) {
 			s.Reads.Add(1)
-			if !yield(i, key, objects[key], ring.Digest(objects[key])) {
+			if !yield(i, key, storage.NewScannedObject(objects[key]), ring.Digest(objects[key])) {
 				return complete, failures
 			}
 		}

@@ -53,8 +53,8 @@ func TestCorruptJournalAfterKillIsALoss(t *testing.T) {
 		write()
 		c.kill(victim)
 		c.must(edit("*.log", func(b []byte) []byte {
-			// The first write has 12 KiB of padding. Without the records of its start, the node would notice the loss.
-			b[12<<10+1000] ^= 0x10
+			// Without the records of its start, the node would notice the loss.
+			b[1000] ^= 0x10
 			// The start of each later block is damaged too, so that no sync record survives.
 			for i := 32 << 10; i < len(b); i += 32 << 10 {
 				b[i] ^= 0x10

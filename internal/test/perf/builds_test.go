@@ -41,12 +41,7 @@ func TestComparedWithBuild(t *testing.T) {
 		t.Skip("SKIPPED: pass -other-build with the path of a rondo program")
 	}
 	this := startCluster(t, 3)
-	other := startCluster(t, 3, func(all []*proc.Process) error {
-		for _, p := range all {
-			p.Binary = *otherBuild
-		}
-		return nil
-	})
+	other := startOtherBuild(t)
 
 	var rows []*row
 	compare := func(name string, rounds int, measure func(nodes []*proc.Process) float64) {
@@ -102,6 +97,15 @@ func TestComparedWithBuild(t *testing.T) {
 	var table strings.Builder
 	printRows(&table, "this build / the other", rows)
 	t.Log(table.String())
+}
+
+func startOtherBuild(t *testing.T) []*proc.Process {
+	return startCluster(t, 3, func(all []*proc.Process) error {
+		for _, p := range all {
+			p.Binary = *otherBuild
+		}
+		return nil
+	})
 }
 
 // writeLargeValues writes incompressible values through all nodes. Both sides write the same number,

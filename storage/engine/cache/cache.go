@@ -86,6 +86,14 @@ func (c *Cache) Set(hash uint64, key, value []byte) {
 	}
 }
 
+// SetDigest replaces the value of a key by only the digest with which value begins.
+func (c *Cache) SetDigest(hash uint64, key, value []byte) {
+	if len(c.shards) > 0 {
+		s, tag := c.shardFor(hash)
+		s.setDigest(tag, key, value)
+	}
+}
+
 // Delete removes the value and the digest of a key.
 func (c *Cache) Delete(hash uint64, key []byte) {
 	if len(c.shards) > 0 {

@@ -127,6 +127,15 @@ func (s *shard) delete(tag uint32, key []byte) {
 	s.forget(s.find(tag, key), tag, key)
 }
 
+func (s *shard) setDigest(tag uint32, key, value []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ring != nil {
+		s.forget(s.find(tag, key), tag, key)
+		s.digests.add(tag, key, value)
+	}
+}
+
 // forget removes the value or the digest of a key. position is the result of find.
 func (s *shard) forget(position uint64, tag uint32, key []byte) {
 	if position == 0 {

@@ -27,9 +27,12 @@ const (
 	// slots of transactions, format 5 the precedence of restored versions and longer index entries,
 	// format 6 the floor of restored versions and the closed timestamp for hints, format 7 index entries
 	// for counters, arrays and sets, format 8 expiry markers, format 9 index entries for missing fields,
-	// combinations of members and oversized keys, format 10 change logs, format 11 padding records, and
-	// format 12 buckets whose dw is independent of their w.
-	Format = 12
+	// combinations of members and oversized keys, format 10 change logs, format 11 padding records,
+	// format 12 buckets whose dw is independent of their w, and format 13 large values in parts.
+	Format = 13
+
+	// firstFormatWithParts is the first format in which no record holds a large value.
+	firstFormatWithParts = 13
 
 	// convertingFormat marks a directory whose conversion from format 1 has begun. Builds without that
 	// conversion refuse it, whichever formats they read.
@@ -225,6 +228,7 @@ func (d *Directory) RecordStart(now time.Time) error {
 		}
 		identity.Starts = append([]uint64{start}, earlier...)
 		identity.CleanShutdown = nil
+		identity.NeedsSplit = identity.NeedsSplit || identity.Format < firstFormatWithParts
 		identity.Format = Format
 	})
 }

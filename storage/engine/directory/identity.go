@@ -39,6 +39,9 @@ type Identity struct {
 	// NeedsRebuild is set while the indexes and Merkle trees may not match the objects.
 	NeedsRebuild bool `json:"align,omitempty"`
 
+	// NeedsSplit is set while records of an earlier format may hold large values.
+	NeedsSplit bool `json:"split,omitempty"`
+
 	// Starts holds the numbers of the latest starts, newest first; see storage.Store.Starts.
 	Starts []uint64 `json:"starts,omitempty"`
 

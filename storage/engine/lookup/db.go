@@ -24,6 +24,9 @@ type Config struct {
 	// token, whose low 48 bits should be a hash. goleveldb looks up all other keys.
 	KeySpace byte
 
+	// PartSpace is the first byte of the keys for AppendPart. It is less than KeySpace.
+	PartSpace byte
+
 	// WriteBuffer is the size of a memtable in bytes, as in goleveldb's options.
 	WriteBuffer int
 

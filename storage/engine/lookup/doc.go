@@ -15,7 +15,7 @@
 //	db.go            DB, which chooses between this package and goleveldb
 //	view.go          the current tables, as the manifest lists them
 //	write_filter.go  which keys may be in a memtable
-//	size.go          bounds the memory of a lookup or a scan without reading its blocks
+//	large.go         the parts of large values, and whether a lookup may meet one
 //	tables.go        the cache of open tables
 //	reader.go        searching one table; block.go reads its blocks
 //	filter.go        the Bloom filter that is stored in each table

@@ -701,10 +701,10 @@ func BenchmarkGet(b *testing.B) {
 			require.NoError(b, db.Put(keys[n], value, nil))
 		}
 	}
-	b.Run("stored/size", func(b *testing.B) {
+	b.Run("stored/filters", func(b *testing.B) {
 		b.ReportAllocs()
 		for n := 0; b.Loop(); n++ {
-			db.ReadSize(keys[n%stored], minTrackedSize)
+			db.MayContain(keys[n%stored], 0)
 		}
 	})
 	for _, side := range []struct {
@@ -728,80 +728,71 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-func TestReadSize(t *testing.T) {
-	const size = 1 << 20
-	for _, compression := range []opt.Compression{opt.SnappyCompression, opt.NoCompression} {
-		files := memdisk.New()
-		reads := countReads(t, files)
-		s := newSetup(files)
-		s.options.Compression = compression
-		s.options.WriteBuffer = 4 * size
+func TestMayContain(t *testing.T) {
+	files := memdisk.New()
+	reads := countReads(t, files)
+	s := newSetup(files)
+	db := s.start(t)
+	const count = 2000
+	before := func(n int) []byte { return append([]byte{'b'}, nthKey(n)...) }
+	mayContain := func(n int) bool {
+		token, _ := db.token(nthKey(n))
+		return db.MayContain(before(n), token)
+	}
+	for n := range count {
+		var batch leveldb.Batch
+		batch.Put(nthKey(n), nthValue(n))
+		if n%2 == 0 {
+			batch.Put(before(n), nthValue(n))
+		}
+		require.NoError(t, db.Write(&batch, nil))
+		require.True(t, mayContain(n/2*2), "key %d, just written", n)
+		require.True(t, mayContain(n/4*2), "an earlier key than %d", n)
+	}
+	stop(t, db)
+
+	db = s.start(t)
+	defer stop(t, db)
+	require.NoError(t, db.CompactRange(util.Range{}))
+	for n := 0; n < count; n += 2 {
+		require.True(t, mayContain(n), "key %d", n)
+	}
+	mayContain(1)
+	reads.Store(0)
+	falsePositives := 0
+	for n := 1; n < count; n += 2 {
+		if mayContain(n) {
+			falsePositives++
+		}
+	}
+	assert.Less(t, falsePositives, count/50)
+	assert.Zero(t, reads.Load(), "disk reads")
+}
+
+func TestMayLoadLargeBlock(t *testing.T) {
+	noise := make([]byte, 2*largeBlock)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
+	token := func(db *DB) uint64 {
+		token, _ := db.token(nthKey(8))
+		return token
+	}
+	for name, c := range map[string]struct {
+		largeKey []byte
+		want     bool
+	}{
+		"in the key space":    {nthKey(7), true},
+		"in the next one":     {[]byte("h"), true},
+		"in the previous one": {[]byte("b"), false},
+	} {
+		s := newSetup(memdisk.New())
+		s.options.WriteBuffer = 1 << 20
 		db := s.start(t)
 		require.NoError(t, db.Put(nthKey(8), nthValue(8), nil))
-		require.NoError(t, db.CompactRange(util.Range{}))
-		require.NoError(t, db.Put(nthKey(7), make([]byte, size), nil))
-		assert.Equal(t, size, db.ReadSize(nthKey(7), size), "in the memtable")
+		require.NoError(t, db.Put(c.largeKey, noise, nil))
 		stop(t, db)
 
 		db = s.start(t)
-		assert.InDelta(t, size+500, db.ReadSize(nthKey(7), size), 500, "in a table")
-		want(t, db, nthKey(8), nthValue(8)) // opens its table
-		reads.Store(0)
-		assert.Zero(t, db.ReadSize(nthKey(8), size))
-		assert.Zero(t, reads.Load(), "a small value needs no disk access")
+		assert.Equal(t, c.want, db.MayLoadLargeBlock(token(db)), name)
 		stop(t, db)
 	}
-}
-
-// goleveldb's own count of the bytes that it reads is the reference.
-func TestScanOverrun(t *testing.T) {
-	const large = 64 << 10
-	rapid.Check(t, func(t *rapid.T) {
-		s := newSetup(memdisk.New())
-		s.options.Compression = opt.NoCompression
-		s.options.WriteBuffer = 64 * large
-		s.options.CompactionTableSize = 2 * large
-		s.options.CompactionTotalSize = 64 * large
-		s.options.CompactionL0Trigger = 100 // no background compaction may read or replace tables
-		db := s.start(t)
-		for range rapid.IntRange(1, 5).Draw(t, "tables") {
-			for range rapid.IntRange(1, 8).Draw(t, "records") {
-				space := rapid.SampledFrom([]byte("cdfhi")).Draw(t, "space")
-				size := rapid.SampledFrom([]int{10, 300}).Draw(t, "size")
-				if (space == 'd' || space == 'h') && rapid.Bool().Draw(t, "large") {
-					size = large
-				}
-				require.NoError(t, db.Put([]byte{space, rapid.Byte().Draw(t, "name")}, make([]byte, size), nil))
-			}
-			if rapid.Bool().Draw(t, "compact") {
-				require.NoError(t, db.CompactRange(util.Range{}))
-			}
-			stop(t, db)
-			db = s.start(t) // writes the journal to level 0
-		}
-		defer stop(t, db)
-
-		for _, space := range []byte("cfi") {
-			lastName := rapid.SampledFrom([]byte{1, 16, 0xff}).Draw(t, "last name")
-			keys := util.Range{Start: []byte{space, 0}, Limit: []byte{space, lastName, 0}}
-			var before, after leveldb.DBStats
-			require.NoError(t, db.Stats(&before))
-			iter := db.NewIterator(&keys, nil)
-			for iter.Next() {
-			}
-			require.NoError(t, iter.Error())
-			iter.Release()
-			require.NoError(t, db.Stats(&after))
-
-			largeBlocks := int(after.IORead-before.IORead) / large
-			predicted := db.ScanOverrun(keys, large) / large
-			require.GreaterOrEqual(t, predicted, largeBlocks, "large blocks in a scan of %q", keys)
-
-			skippedTables := 0
-			if lastName < 0xff { // in each level but 0, one table can begin after the range, in its key space
-				skippedTables = len(after.LevelSizes) - 1
-			}
-			require.LessOrEqual(t, predicted, largeBlocks+skippedTables, "large blocks in a scan of %q", keys)
-		}
-	})
 }

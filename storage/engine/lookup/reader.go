@@ -27,16 +27,14 @@ type tableReader struct {
 	offsets []uint32 // of each block in the file, followed by the end of the last block
 	bytes   int64    // memory used by filter, upperBounds and offsets
 
-	spaceStarts []spaceStart // in ascending order
+	// partLimits has the index key of each block up to the last one that may have keys of Config.PartSpace.
+	partLimits [][]byte
+
+	hasLargeBlock bool // a block that may have keys of the key space takes largeBlock bytes or more
 }
 
-// spaceStart is the first block whose key in the table's index begins with a byte. That key is at or after the
-// block's last record, and may be shortened to a byte between two key spaces. An iterator uses the same keys.
-type spaceStart struct {
-	space    byte
-	block    disk.BlockHandle
-	previous []byte // the key of the block before it, if there is one
-}
+// largeBlock is a compressed size in bytes. Snappy compresses by less than a factor of 22.
+const largeBlock = 64 << 10
 
 // record is the newest record of a key in a table. The zero record means that there is none.
 type record struct {
@@ -63,13 +61,13 @@ func openReader(cfg *Config, t *table) (*tableReader, error) {
 		return nil, err
 	}
 	r := &tableReader{file: file}
-	if err := r.load(fd, t.size, cfg.KeySpace); err != nil {
+	if err := r.load(fd, t.size, cfg); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	return r, nil
 }
 
-func (r *tableReader) load(fd storage.FileDesc, size int64, space byte) error {
+func (r *tableReader) load(fd storage.FileDesc, size int64, cfg *Config) error {
 	metaindex, index, err := disk.ReadFooter(fd, r.file)
 	if err != nil {
 		return err
@@ -77,7 +75,7 @@ func (r *tableReader) load(fd storage.FileDesc, size int64, space byte) error {
 	if err := checkMagic(r.file, size); err != nil {
 		return err
 	}
-	if err := r.readIndex(index, space); err != nil {
+	if err := r.readIndex(index, cfg.KeySpace, cfg.PartSpace); err != nil {
 		return err
 	}
 	return r.readFilter(metaindex)
@@ -97,9 +95,8 @@ func checkMagic(file io.ReaderAt, size int64) error {
 	return nil
 }
 
-// readIndex loads the locations of the blocks, up to the last one that may have keys of the key space,
-// and of the first block of every key space.
-func (r *tableReader) readIndex(index disk.BlockHandle, space byte) error {
+// readIndex loads the locations of the blocks, up to the last one that may have keys of the key space.
+func (r *tableReader) readIndex(index disk.BlockHandle, space, partSpace byte) error {
 	var buffer blockBuffer
 	block, err := buffer.read(r.file, index)
 	if err != nil {
@@ -120,9 +117,11 @@ func (r *tableReader) readIndex(index disk.BlockHandle, space byte) error {
 		if spaceOf(previous) <= space { // the previous block has not ended beyond the key space
 			bounds = append(bounds, keyPosition(space, limit))
 			offsets = append(offsets, uint32(end))
+			r.hasLargeBlock = r.hasLargeBlock || spaceOf(limit) >= space && handle.Len >= largeBlock
 		}
-		if spaceOf(limit) > spaceOf(previous) {
-			r.spaceStarts = append(r.spaceStarts, spaceStart{spaceOf(limit), handle, bytes.Clone(previous)})
+		if spaceOf(previous) <= partSpace {
+			r.partLimits = append(r.partLimits, bytes.Clone(limit))
+			r.bytes += int64(len(limit)) + 24
 		}
 		previous = append(previous[:0], limit...)
 		previousEnd = end
@@ -180,24 +179,26 @@ func (r *tableReader) readFilterBlock(handle disk.BlockHandle) error {
 
 // find returns the newest record of a key, or the zero record. The caller owns its value.
 func (r *tableReader) find(key []byte, token uint64) (record, error) {
+	buffer := getBuffer()
+	defer buffer.release()
 	first, _ := slices.BinarySearch(r.upperBounds, token)
 	for i := first; i < len(r.upperBounds); i++ {
 		if i == first+maxBlocks {
 			return record{}, errCollisions
 		}
-		found, err := r.searchBlock(i, key)
+		found, err := r.searchBlock(buffer, i, key)
 		isLastCandidate := r.upperBounds[i] > token
 		if err != nil || found.tag > 0 || isLastCandidate {
+			found.value = detachFromBuffer(found.value)
 			return found, err
 		}
 	}
 	return record{}, nil
 }
 
-// searchBlock returns the first record of a key in a block, which is its newest one there.
-func (r *tableReader) searchBlock(blockIndex int, key []byte) (record, error) {
-	buffer := getBuffer()
-	defer buffer.release()
+// searchBlock returns the first record of a key in a block, which is its newest one there. Its value points into
+// buffer.
+func (r *tableReader) searchBlock(buffer *blockBuffer, blockIndex int, key []byte) (record, error) {
 	start := uint64(r.offsets[blockIndex])
 	end := uint64(r.offsets[blockIndex+1]) - disk.TrailerLen
 	block, err := buffer.read(r.file, disk.BlockHandle{Offset: start, Len: end - start})
@@ -214,7 +215,7 @@ func (r *tableReader) searchBlock(blockIndex int, key []byte) (record, error) {
 		if tag < 256 || tag%256 > 1 { // no sequence number, or an unknown type
 			return record{}, errFormat
 		}
-		return record{tag, detachFromBuffer(entries.value)}, nil
+		return record{tag, entries.value}, nil
 	}
 	return record{}, entries.err
 }

@@ -1,6 +1,7 @@
 package lookup
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"sort"
@@ -20,10 +21,10 @@ type view struct {
 
 // tableSpan is a table with the range of its keys; see keyPosition.
 type tableSpan struct {
-	first      uint64
-	last       uint64
-	firstSpace byte // see spaceOf
-	lastSpace  byte
+	first    uint64
+	last     uint64
+	firstKey []byte
+	lastKey  []byte
 	*table
 }
 
@@ -154,11 +155,11 @@ func applyToLevels(old [][]tableSpan, edit disk.ManifestEdit, editNumber uint64,
 		added[t.Number] = true
 		// A table that only moves to another level stays open.
 		levels[t.Level] = append(levels[t.Level], tableSpan{
-			first:      keyPosition(space, disk.UserKey(t.First)),
-			last:       keyPosition(space, disk.UserKey(t.Last)),
-			firstSpace: spaceOf(disk.UserKey(t.First)),
-			lastSpace:  spaceOf(disk.UserKey(t.Last)),
-			table:      cmp.Or(obsolete[t.Number], &table{number: t.Number, size: t.Size, editNumber: editNumber}),
+			first:    keyPosition(space, disk.UserKey(t.First)),
+			last:     keyPosition(space, disk.UserKey(t.Last)),
+			firstKey: bytes.Clone(disk.UserKey(t.First)),
+			lastKey:  bytes.Clone(disk.UserKey(t.Last)),
+			table:    cmp.Or(obsolete[t.Number], &table{number: t.Number, size: t.Size, editNumber: editNumber}),
 		})
 		delete(obsolete, t.Number)
 	}
@@ -168,7 +169,7 @@ func applyToLevels(old [][]tableSpan, edit disk.ManifestEdit, editNumber uint64,
 			if level == 0 {
 				return cmp.Compare(b.editNumber, a.editNumber)
 			}
-			return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last))
+			return bytes.Compare(a.firstKey, b.firstKey)
 		})
 	}
 	return levels, obsolete

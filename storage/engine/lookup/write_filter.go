@@ -2,7 +2,6 @@ package lookup
 
 import (
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -15,7 +14,6 @@ type writeFilter struct {
 	db      *DB
 	words   []atomic.Uint64
 	journal int64
-	sizes   sync.Map // from token to the length of its last value of at least minTrackedSize
 
 	activeWrites int // guarded by DB.mu
 }
@@ -38,15 +36,7 @@ func (f *writeFilter) mayContain(token uint64) bool {
 }
 
 // Put and Delete add a record of a batch to the filter (leveldb.BatchReplay).
-func (f *writeFilter) Put(key, value []byte) {
-	f.Delete(key)
-	if len(value) < minTrackedSize {
-		return
-	}
-	if token, ok := f.db.token(key); ok {
-		f.sizes.Store(token, len(value))
-	}
-}
+func (f *writeFilter) Put(key, _ []byte) { f.Delete(key) }
 
 func (f *writeFilter) Delete(key []byte) {
 	if token, ok := f.db.token(key); ok {

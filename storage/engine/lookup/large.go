@@ -1,0 +1,89 @@
+package lookup
+
+import (
+	"bytes"
+	"iter"
+	"slices"
+
+	"github.com/rondodb/rondo/internal/buffers"
+)
+
+// tablesWith yields the tables whose range and filter admit a key of any key space. A reader is nil if its table
+// cannot be opened.
+func (db *DB) tablesWith(current *view, key []byte) iter.Seq[*tableReader] {
+	return func(yield func(*tableReader) bool) {
+		probe := newProbe(hashOf(key))
+		for level, spans := range current.levels {
+			if level > 0 {
+				i, _ := slices.BinarySearchFunc(spans, key, func(s tableSpan, key []byte) int { return bytes.Compare(s.lastKey, key) })
+				spans = spans[i:min(i+1, len(spans))]
+			}
+			for _, s := range spans {
+				if bytes.Compare(key, s.firstKey) < 0 || bytes.Compare(key, s.lastKey) > 0 {
+					continue
+				}
+				reader, err := db.tables.getOrOpenReader(s.table)
+				if (err != nil || probe.mayBeIn(reader.filter)) && !yield(reader) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// MayContain reports whether a key of any key space may exist, from memory alone. Every batch that writes the key
+// must also write a key of Config.KeySpace with the given token.
+func (db *DB) MayContain(key []byte, token uint64) bool {
+	current := db.view.Load()
+	if current == nil || current.mayBeInMemtable(token) {
+		return true
+	}
+	for range db.tablesWith(current, key) {
+		return true
+	}
+	return false
+}
+
+// AppendPart appends the value of a key in Config.PartSpace without allocating. Such a key must never have had another
+// value, and may be found although it was deleted. If ok is false, only goleveldb can tell the value or the error.
+func (db *DB) AppendPart(dst, key []byte) (_ []byte, ok bool) {
+	current := db.view.Load()
+	if current == nil {
+		return dst, false
+	}
+	var buffer blockBuffer
+	defer func() {
+		buffers.Put(buffer.stored)
+		buffers.Put(buffer.decompressed)
+	}()
+	for reader := range db.tablesWith(current, key) {
+		if reader == nil {
+			continue
+		}
+		block, _ := slices.BinarySearchFunc(reader.partLimits, key, bytes.Compare)
+		if block == len(reader.partLimits) {
+			continue
+		}
+		if found, err := reader.searchBlock(&buffer, block, key); err == nil && found.isValue() {
+			return append(dst, found.value...), true
+		}
+	}
+	return dst, false
+}
+
+// MayLoadLargeBlock reports whether a lookup of a token may search a table with a large block. Only directories
+// before format 13 have many of those.
+func (db *DB) MayLoadLargeBlock(token uint64) bool {
+	current := db.view.Load()
+	if current == nil {
+		return false
+	}
+	for level := range current.levels {
+		for _, s := range current.candidates(level, token) {
+			if reader, err := db.tables.getOrOpenReader(s.table); err == nil && reader.hasLargeBlock {
+				return true
+			}
+		}
+	}
+	return false
+}
