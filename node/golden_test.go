@@ -75,6 +75,7 @@ type goldenFacts struct {
 	HasInheritedKeys bool   // the third backups inherit keys from the second
 	HasKeptBackup    bool   // the first backups are kept until goldenKeepUntil
 	HasRedo          bool   // the backup in "redo" has the key b/k only in a redo range, which also deletes a/k
+	HasLargeValue    bool   // large/k has goldenLargeValue, and is in no backup
 	ResumeToken      string // of the bucket b, from before a key has expired
 
 	dir string // of the release
@@ -91,8 +92,9 @@ const (
 )
 
 var (
-	goldenNodes   = []string{"n1", "n2", "n3", "n4"}
-	goldenExports = []string{"plain", "registers"}
+	goldenNodes      = []string{"n1", "n2", "n3", "n4"}
+	goldenLargeValue = `"` + strings.Repeat("0123456789", 20_000) + `"` // takes two parts
+	goldenExports    = []string{"plain", "registers"}
 )
 
 var goldenBuckets = map[string]string{
@@ -195,6 +197,9 @@ func checkGoldenDirectories(a *apiTest, facts *goldenFacts) {
 	if facts.ResumeToken != "" {
 		consumer := feedConsumer{a: a, token: facts.ResumeToken}
 		assert.Equal(t, map[string]int{"expired": 0}, consumer.poll("n2").values)
+	}
+	if facts.HasLargeValue {
+		a.wantValue("n4", "kv/large/k?r=all", goldenLargeValue)
 	}
 	if facts.HasTransaction {
 		a.wantValue("n2", "kv/registers/from", "1")

@@ -83,6 +83,8 @@ func writeGoldenCluster(a *apiTest, output string) {
 		a.rondo(shell.ExitOK, "exported", "export", bucket, filepath.Join(w.backups, bucket+".jsonl"))
 	}
 	w.writeChangeLog()
+	w.put("large/k", goldenLargeValue, "Content-Type", "application/json")
+	w.facts.HasLargeValue = true
 	w.recordClientState()
 	w.commitWithoutReleasingLocks()
 
@@ -263,6 +265,7 @@ func (w *goldenWriter) recordClientState() {
 var recordsNotInCluster = []string{
 	"MetaRecovering", // storage.TestOpensPinnedDirectory has one
 	"MetaRegrouping",
+	"SpaceFormerCallerMetadata", // the directories of earlier formats have it
 	"MetaDivergent",
 	"MetaLogGeneration",
 	"MetaSiblingExpiries", // written only while somebody watches
