@@ -21,6 +21,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 const (
@@ -287,7 +288,7 @@ func (r *tripTest) forget(bucket string) {
 				leaves = append(leaves, group.Partition*len(hashes)+i)
 			}
 		}
-		_, err := n.store.Trees().ReadLeaves(group, leaves, func(_ int, key ring.Key, _ []byte, digest uint64) bool {
+		_, err := n.store.Trees().ReadLeaves(group, leaves, func(_ int, key ring.Key, _ storage.ScannedObject, digest uint64) bool {
 			if key.Bucket == id {
 				digests[key] = digest
 			}

@@ -67,6 +67,8 @@ type fanOut struct {
 	// endsIfPreempted is set for Paxos proposals, which retry at once instead of waiting for a
 	// quorum.
 	endsIfPreempted bool
+
+	dropsLargeVersion bool // see write
 }
 
 // The states of a fanOut. The request and the store's goroutine race for the transitions out of
@@ -102,6 +104,7 @@ func (w *write) initFanOut(f *fanOut) {
 	f.results = make([]replicaResult, len(t.replicas))
 	f.replies = make(chan writeReply, len(t.replicas)+1)
 	f.endsIfPreempted = w.version.Proposals != nil
+	f.dropsLargeVersion = w.dropsLargeVersion
 }
 
 // beginUpdate enters the write gate (see replica.WriteGate) and initializes f. It returns fn
@@ -318,7 +321,12 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 		f.tally.RecordAck(t.self, false)
 	}
 
-	deliveries := f.planDeliveries(out)
+	// Replicas with protocol 12 may refuse a small write to a large object, unless it is a repair. Those are sent directly.
+	asRepair := f.dropsLargeVersion && len(f.object) < message.SmallObject
+	var deliveries []*delivery
+	if !asRepair {
+		deliveries = f.planDeliveries(out)
+	}
 	ctx := context.Context(deadlineContext{f.deadline}) // converted once, which saves allocations
 	for i := range t.replicas {
 		if i == t.self {
@@ -326,7 +334,7 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 		}
 		// A pending owner that is still receiving data need not sync. It syncs everything before any
 		// quorum depends on it.
-		write := replicaWrite{index: i, object: f.object, sync: durable && t.readableReplicas().Has(i)}
+		write := replicaWrite{index: i, object: f.object, sync: durable && t.readableReplicas().Has(i), repair: asRepair}
 		if deliveries != nil {
 			write.delivery = deliveries[i]
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -137,6 +138,7 @@ func (w *write) tryReplaceMissedVersions(ctx context.Context, written vclock.Obj
 		return nil // nothing is left to replace
 	}
 
+	w.dropsLargeVersion = vclock.EncodedSize(all) >= message.SmallObject
 	var ack roundResult
 	switch {
 	case w.target.selfIsCountedOwner(), w.role == roleFallback && w.target.allowsFallbackCoordinator(w.c.self):

@@ -240,15 +240,8 @@ func (d *DiskSpace) reclaimChangeLogs() error {
 	}
 	ranges := d.changes.deletedRanges()
 	minBytes := int64(worthwhile) / int64(4*len(ranges)) // automatic compactions may have done the work
-	for len(ranges) > 0 {
-		split, size, err := d.splitFirstRange(ranges, max(minCompactionBytes, d.volume.compactionBudget()))
-		if err == nil && size > min(minBytes, minCompactionBytes) {
-			err = d.compactRange(split[0])
-		}
-		if err != nil {
-			return err
-		}
-		ranges = split[1:]
+	if err := d.compactWithoutPause(ranges, min(minBytes, minCompactionBytes)); err != nil {
+		return err
 	}
 	d.changes.deletedBytes.Add(-deleted)
 	return nil

@@ -184,6 +184,22 @@ func (d *DiskSpace) compactInSteps(ranges []util.Range) (offset int64, err error
 	return offset, nil
 }
 
+// compactWithoutPause is compactInSteps for work that cannot wait for a quiet period. It skips pieces of at most
+// minBytes.
+func (d *DiskSpace) compactWithoutPause(ranges []util.Range, minBytes int64) error {
+	for len(ranges) > 0 {
+		split, size, err := d.splitFirstRange(ranges, max(minCompactionBytes, d.volume.compactionBudget()))
+		if err == nil && size > minBytes {
+			err = d.compactRange(split[0])
+		}
+		if err != nil {
+			return err
+		}
+		ranges = split[1:]
+	}
+	return nil
+}
+
 // splitFirstRange halves the first range until its tables contain at most maxBytes, and returns the new
 // ranges and the size of the first. A partition of a large store has gigabytes, and goleveldb would
 // compact no other tables while it compacts those.

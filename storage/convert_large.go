@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -52,9 +53,10 @@ func (d *DiskSpace) splitLargeRecords() error {
 
 	for len(d.unsplit) > 0 {
 		keys := d.unsplit[0]
-		end, splitAny, err := d.db.splitRecordsFrom(keys, room)
-		if err == nil && splitAny {
-			_, err = d.compactInSteps([]util.Range{{Start: keys.Start, Limit: end}})
+		end, hasLargeBlocks, err := d.db.splitRecordsFrom(keys, room)
+		if err == nil && hasLargeBlocks {
+			// A range within one block has the size 0.
+			err = d.compactWithoutPause([]util.Range{{Start: keys.Start, Limit: end}}, -1)
 		}
 		if err != nil {
 			return fmt.Errorf("convert large values: %w", err)
@@ -75,7 +77,7 @@ func (d *DiskSpace) splitLargeRecords() error {
 
 // splitRecordsFrom splits the large records at the start of a range, until it has written room bytes, or compactions
 // fall behind. end is the key at which it has stopped.
-func (d *database) splitRecordsFrom(keys util.Range, room int64) (end []byte, splitAny bool, err error) {
+func (d *database) splitRecordsFrom(keys util.Range, room int64) (end []byte, hasLargeBlocks bool, err error) {
 	if !d.refs.acquire() {
 		return nil, false, ErrClosed
 	}
@@ -89,22 +91,24 @@ func (d *database) splitRecordsFrom(keys util.Range, room int64) (end []byte, sp
 			return errStopScan
 		}
 		bytesRead += len(dbKey) + len(value)
-		if len(value) < record.SplitSize {
+		key, err := record.ParseOwnerKey(dbKey)
+		if err != nil {
+			return d.reportCorruptObject(key, err)
+		}
+		// An interrupted step may have split records without compacting them.
+		isLarge := len(value) >= record.SplitSize
+		hasLargeBlocks = hasLargeBlocks || isLarge || dbKey[0] == record.SpaceHint || d.MayLoadLargeBlock(key.Token)
+		if !isLarge {
 			return nil
 		}
 		room -= int64(len(value))
-		splitAny = true
-		return d.splitRecord(dbKey)
+		return d.splitRecord(key, dbKey)
 	})
-	return end, splitAny, ignoreStopScan(err)
+	return end, hasLargeBlocks, ignoreStopScan(err)
 }
 
 // splitRecord splits the record of an object or a hint, if it needs that. Nothing that is derived from it changes.
-func (d *database) splitRecord(dbKey []byte) error {
-	key, err := record.ParseOwnerKey(dbKey)
-	if err != nil {
-		return d.reportCorruptObject(key, err)
-	}
+func (d *database) splitRecord(key ring.Key, dbKey []byte) error {
 	stripe := d.stripeOf(key)
 	stripe.Lock()
 	defer stripe.Unlock()

@@ -58,6 +58,9 @@ func awaitConversion(t *testing.T, s *Store) (missing int) {
 			return nil
 		}))
 	}
+	for i := range largeKeys {
+		assert.False(t, s.db.MayLoadLargeBlock(plainKey(i).Token), "a large block is left")
+	}
 	missing, err := readLargeValues(t, s)
 	require.NoError(t, err)
 	assert.Empty(t, s.miscounted(t))
@@ -90,9 +93,6 @@ func TestLargeValuesAreConvertedInTheBackground(t *testing.T) {
 		<-read
 
 		assert.Zero(t, awaitConversion(t, s))
-		for i := range largeKeys {
-			assert.False(t, s.db.MayLoadLargeBlock(plainKey(i).Token), "a large block is left")
-		}
 	})
 }
 
@@ -147,6 +147,36 @@ func TestConversionSurvivesPowerLossAndBitRot(t *testing.T) {
 				assert.Zero(t, missing, "crash %d", i)
 			}
 			mustClose(t, s)
+		}
+	})
+}
+
+func TestConversionCompactsAnInterruptedStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlasts Close
+		cfg := format12WithLargeValues(t, memdisk.New())
+		s := mustOpen(t, cfg)
+		_, _, err := s.db.splitRecordsFrom(*record.KeySpaceRange(record.SpaceData), maxSplitStepBytes)
+		require.NoError(t, err)
+		mustClose(t, s)
+
+		s = mustOpen(t, cfg)
+		defer mustClose(t, s)
+		assert.Zero(t, awaitConversion(t, s))
+	})
+}
+
+func TestConversionEndsUnderSteadyWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlasts Close
+		cfg := format12WithLargeValues(t, memdisk.New())
+		cfg.measureVolume = func() (free, total int64, _ error) { return 20 << 20, 160 << 20, nil }
+		s := mustOpen(t, cfg)
+		defer mustClose(t, s)
+		for i := 0; s.dir.Identity().NeedsSplit; i++ {
+			require.Less(t, i, 200, "seconds without an end of the conversion")
+			mustPut(t, s, plainKey(1000), string(noiseOf(i, cfg.WriteBuffer/16)))
+			time.Sleep(time.Second)
 		}
 	})
 }

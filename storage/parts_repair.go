@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/record"
 )
 
@@ -53,7 +54,8 @@ func (d *database) reconcileParts(keepOrphans bool) error {
 	return d.scan(record.KeySpaceRange(record.SpaceHint), visit)
 }
 
-// reconcileRecord keeps a record if it is complete. Otherwise it takes the copy if that is, or deletes the record.
+// reconcileRecord keeps the newer of a record and its copy, of those that are complete. If neither is, it deletes the
+// record.
 func (d *database) reconcileRecord(dbKey []byte, keepOrphans bool) error {
 	copyKey := record.AppendPartKey(nil, dbKey, record.CopyID, 0)
 	current, currentErr := d.readRecord(dbKey)
@@ -61,28 +63,35 @@ func (d *database) reconcileRecord(dbKey []byte, keepOrphans bool) error {
 	if err := errors.Join(currentErr, copyErr); err != nil {
 		return err
 	}
-
-	var batch leveldb.Batch
-	for _, candidate := range [][]byte{current, copied} {
-		stored, object, err := d.readIfComplete(dbKey, candidate)
-		isWhole := candidate != nil && !stored.IsSplit()
-		switch {
-		case err != nil:
-			return err
-		case isWhole, object != nil && bytes.Equal(current, copied):
-			return nil
-		case object != nil:
-			batch.Put(dbKey, candidate)
-			batch.Put(copyKey, candidate)
-			return d.write(&batch)
-		}
+	stored, whole, err := d.readIfComplete(dbKey, current)
+	if err != nil {
+		return err
 	}
-	if current == nil {
+	isComplete := current != nil && (whole != nil || !stored.IsSplit())
+	if isComplete && bytes.Equal(current, copied) {
 		return nil
 	}
-	batch.Delete(dbKey)
-	if keepOrphans {
-		batch.Put(copyKey, current) // a quarantined file may have the missing parts
+	storedCopy, wholeCopy, err := d.readIfComplete(dbKey, copied)
+	if err != nil {
+		return err
+	}
+	// A hint without an object has no clock, but is never older.
+	clock := stored.outline.Clock
+	isOlder := stored.Size > 0 && storedCopy.outline.Clock.Covers(clock) && !clock.Covers(storedCopy.outline.Clock)
+
+	var batch leveldb.Batch
+	switch {
+	case wholeCopy != nil && (!isComplete || isOlder):
+		batch.Put(dbKey, copied)
+	case !stored.IsSplit():
+		return nil
+	case isComplete:
+		batch.Put(copyKey, current)
+	default:
+		batch.Delete(dbKey)
+		if keepOrphans {
+			batch.Put(copyKey, current) // a quarantined file may have the missing parts
+		}
 	}
 	return d.write(&batch)
 }
@@ -139,6 +148,18 @@ func (d *database) putBackPart(partKey, value []byte, candidates map[string][][]
 	var batch leveldb.Batch
 	batch.Put(partKey, value)
 	return d.write(&batch)
+}
+
+// deleteOrphanedParts deletes the parts that were kept for quarantined files, or came from them.
+func (d *database) deleteOrphanedParts() error {
+	err := d.scan(record.KeySpaceRange(record.SpaceParts), func(partKey, _ []byte) error { return d.deleteIfOrphaned(partKey) })
+	if err != nil {
+		return err
+	}
+	if err := d.disk.SyncAll(); err != nil {
+		return err
+	}
+	return d.dir.UpdateIdentity(func(identity *directory.Identity) { identity.KeepsOrphans = false })
 }
 
 // deleteIfOrphaned deletes a part unless its owner's record refers to it.

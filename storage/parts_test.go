@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -21,6 +22,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/engine/disk"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -100,7 +102,7 @@ func (d *meteredDisk) bytesRead(operation func()) int {
 
 // Three replicas write values of all sizes, and the store must hold exactly what a map would.
 func TestLargeValuesBehaveLikeSmallOnes(t *testing.T) {
-	sizes := []int{0, 5, 127, 128, 20 << 10, record.SplitSize, record.PartSize, record.PartSize + 1, 3 * record.PartSize}
+	sizes := []int{0, 5, 127, 128, 10 << 10, record.SplitSize, record.PartSize, record.PartSize + 1, 3 * record.PartSize}
 	rapid.Check(t, func(r *rapid.T) {
 		cfg := small(t, memdisk.New())
 		cfg.WriteBuffer = 1 << 20
@@ -493,6 +495,45 @@ func TestSalvageDropsARecordWithDeletedParts(t *testing.T) {
 	assert.Nil(t, mustGet(t, s, plainKey(3)))
 	s.db.background.Wait()
 	wantConsistent(t, s)
+}
+
+// The newest record is lost, so an older small one shows. The copy and all parts of the newer one are intact.
+func TestSalvagePrefersANewerCopy(t *testing.T) {
+	cfg := fillWithLargeValues(t, memdisk.New())
+	s := mustOpen(t, cfg)
+	key := plainKey(100)
+	dbKey := record.AppendDataKey(nil, key)
+	mustPut(t, s, key, "small")
+	outdated, err := s.db.readRecord(dbKey)
+	require.NoError(t, err)
+	mustPut(t, s, key, string(noiseOf(1, 200_000)))
+	require.NoError(t, s.db.Put(dbKey, outdated, nil))
+	require.NoError(t, s.dir.RecordCorruption(ErrCorrupt, false))
+	mustClose(t, s)
+
+	s = mustOpen(t, cfg)
+	defer mustClose(t, s)
+	assert.Equal(t, 200_000, len(values(t, mustGet(t, s, key))[0]))
+}
+
+// A salvage of unreadable data keeps orphans, and nothing is merged afterwards.
+func TestOrphansAreDeletedOnceNoFileIsQuarantined(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlasts Close
+		cfg := fillWithLargeValues(t, memdisk.New())
+		s := mustOpen(t, cfg)
+		key := plainKey(3)
+		stored, _, err := s.db.readStored(s.db.DB, key, record.AppendDataKey(nil, key))
+		require.NoError(t, err)
+		require.NoError(t, s.db.Delete(record.AppendPartKey(nil, stored.dbKey, stored.Values[0].ID, 1), nil))
+		require.NoError(t, s.dir.RecordCorruption(directory.ErrUnreadable, false))
+		mustClose(t, s)
+		s = mustOpen(t, cfg)
+		defer mustClose(t, s)
+		require.NoError(t, s.Merge(key, nthLargeObject(3)))
+		time.Sleep(10 * time.Minute)
+		assert.Empty(t, inconsistentParts(s))
+	})
 }
 
 // Most of these values span several tables.

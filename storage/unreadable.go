@@ -91,8 +91,8 @@ func (s *Store) mergeQuarantinedFiles() {
 				err = errors.Join(err, fmt.Errorf("%s: %w", fd, fileErr))
 			}
 		}
-		if err == nil && mergedAny {
-			err = s.db.scan(record.KeySpaceRange(record.SpaceParts), func(partKey, _ []byte) error { return s.db.deleteIfOrphaned(partKey) })
+		if err == nil && (mergedAny || s.dir.Identity().KeepsOrphans) {
+			err = s.db.deleteOrphanedParts()
 		}
 		if err == nil {
 			return

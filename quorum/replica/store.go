@@ -28,7 +28,7 @@ type Local interface {
 	Get(key ring.Key) (object []byte, digest uint64, err error)
 
 	// ReadSize returns the size of an object without reading its large values. It may return 0 for one whose values
-	// have less than 32 KiB. It may wait for the disk.
+	// have less than 16 KiB. It may wait for the disk.
 	ReadSize(key ring.Key) int
 
 	// MergeWrite merges object into the stored object, and reports whether the store now holds more than

@@ -31,8 +31,9 @@ const (
 	// PartSize is the size in bytes of each part of a value, except the last.
 	PartSize = 128 << 10
 
-	// SplitSize is the total size in bytes of an object's values from which it is split.
-	SplitSize = 32 << 10
+	// SplitSize is the total size in bytes of an object's values from which it is split. It may be lowered but not
+	// raised: a write takes a cached object below it for one without parts.
+	SplitSize = 16 << 10
 
 	// minSplitValue is the size in bytes below which a value stays in the record, and does not count for SplitSize.
 	minSplitValue = 128

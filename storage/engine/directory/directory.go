@@ -229,6 +229,7 @@ func (d *Directory) RecordStart(now time.Time) error {
 		identity.Starts = append([]uint64{start}, earlier...)
 		identity.CleanShutdown = nil
 		identity.NeedsSplit = identity.NeedsSplit || identity.Format < firstFormatWithParts
+		identity.KeepsOrphans = identity.KeepsOrphans || identity.Salvage != nil && identity.Salvage.Unreadable
 		identity.Format = Format
 	})
 }

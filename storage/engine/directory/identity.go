@@ -42,6 +42,9 @@ type Identity struct {
 	// NeedsSplit is set while records of an earlier format may hold large values.
 	NeedsSplit bool `json:"split,omitempty"`
 
+	// KeepsOrphans is set while parts of large values are kept for a file that may become readable again.
+	KeepsOrphans bool `json:"orphans,omitempty"`
+
 	// Starts holds the numbers of the latest starts, newest first; see storage.Store.Starts.
 	Starts []uint64 `json:"starts,omitempty"`
 

@@ -71,8 +71,8 @@ func (db *DB) AppendPart(dst, key []byte) (_ []byte, ok bool) {
 	return dst, false
 }
 
-// MayLoadLargeBlock reports whether a lookup of a token may search a table with a large block. Only directories
-// before format 13 have many of those.
+// MayLoadLargeBlock reports whether a lookup of a token may read a large block. Only directories before format 13
+// have many of those.
 func (db *DB) MayLoadLargeBlock(token uint64) bool {
 	current := db.view.Load()
 	if current == nil {
@@ -80,9 +80,25 @@ func (db *DB) MayLoadLargeBlock(token uint64) bool {
 	}
 	for level := range current.levels {
 		for _, s := range current.candidates(level, token) {
-			if reader, err := db.tables.getOrOpenReader(s.table); err == nil && reader.hasLargeBlock {
+			if token < s.first || token > s.last {
+				continue
+			}
+			if reader, err := db.tables.getOrOpenReader(s.table); err == nil && reader.hasLargeBlockFor(token) {
 				return true
 			}
+		}
+	}
+	return false
+}
+
+func (r *tableReader) hasLargeBlockFor(token uint64) bool {
+	if !r.hasLargeBlock {
+		return false
+	}
+	first, _ := slices.BinarySearch(r.upperBounds, token)
+	for i := first; i < len(r.upperBounds) && (i == first || r.upperBounds[i-1] == token); i++ {
+		if r.offsets[i+1]-r.offsets[i] >= largeBlock {
+			return true
 		}
 	}
 	return false

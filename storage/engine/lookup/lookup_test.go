@@ -780,7 +780,7 @@ func TestMayLoadLargeBlock(t *testing.T) {
 		largeKey []byte
 		want     bool
 	}{
-		"in the key space":    {nthKey(7), true},
+		"in the key space":    {append(nthKey(8), 0), true},
 		"in the next one":     {[]byte("h"), true},
 		"in the previous one": {[]byte("b"), false},
 	} {

@@ -33,8 +33,9 @@ type tableReader struct {
 	hasLargeBlock bool // a block that may have keys of the key space takes largeBlock bytes or more
 }
 
-// largeBlock is a compressed size in bytes. Snappy compresses by less than a factor of 22.
-const largeBlock = 64 << 10
+// largeBlock is a compressed size in bytes, which a block of records without large values hardly reaches. Snappy
+// compresses by less than a factor of 22.
+const largeBlock = 24 << 10
 
 // record is the newest record of a key in a table. The zero record means that there is none.
 type record struct {
