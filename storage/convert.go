@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/syndtr/goleveldb/leveldb"
-	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/storage/format1"
 	"github.com/rondodb/rondo/storage/record"
@@ -28,26 +27,18 @@ func (s *Store) convertFormat1() error {
 	}
 
 	for _, space := range []byte{record.SpaceData, record.SpaceHint, record.SpaceFormerCallerMetadata} {
-		// Each batch has its own scan, because an open one keeps obsolete tables on disk.
-		for rest := record.KeySpaceRange(space); rest.Start != nil; {
-			rest.Start, err = s.convertBatch(rest)
-			if err != nil {
-				return err
-			}
+		if err := s.convertKeySpace(space); err != nil {
+			return err
 		}
 	}
 	// Digests have changed, so this forces a rebuild of the Merkle trees. It also syncs the earlier writes.
 	return s.db.putSynced(record.MetadataKey(record.MetaTreeGeneration), nil)
 }
 
-// convertBatch converts the first records of a range. next is the key at which to resume, or nil at the end.
-func (s *Store) convertBatch(keys *util.Range) (next []byte, err error) {
+// convertKeySpace converts the records of one key space.
+func (s *Store) convertKeySpace(space byte) error {
 	var batch leveldb.Batch
-	err = s.db.scan(keys, func(dbKey, value []byte) error {
-		if len(batch.Dump()) >= s.cfg.WriteBuffer/4 {
-			next = bytes.Clone(dbKey)
-			return errStopScan
-		}
+	err := s.db.scan(record.KeySpaceRange(space), func(dbKey, value []byte) error {
 		converted, err := format1.Convert(dbKey, value)
 		if err != nil {
 			return fmt.Errorf("record %x: %w", dbKey[:min(len(dbKey), 9)], err)
@@ -55,10 +46,14 @@ func (s *Store) convertBatch(keys *util.Range) (next []byte, err error) {
 		if !bytes.Equal(converted, value) {
 			batch.Put(dbKey, converted)
 		}
-		return nil
+		if len(batch.Dump()) < s.cfg.WriteBuffer/4 {
+			return nil
+		}
+		defer batch.Reset()
+		return s.db.write(&batch)
 	})
-	if err := ignoreStopScan(err); err != nil {
-		return nil, err
+	if err != nil {
+		return err
 	}
-	return next, s.db.write(&batch)
+	return s.db.write(&batch)
 }

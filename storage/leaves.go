@@ -176,20 +176,16 @@ func (d *database) scanObjects(reader dbReader, keys *util.Range, options *opt.R
 		return visit(key, object, stored.Digest) && loadErr == nil
 	}
 
-	iter := reader.NewIterator(keys, options)
-	defer iter.Release()
 	remaining := &util.Range{Start: bytes.Clone(keys.Start), Limit: keys.Limit}
-	for iter.Next() {
-		remaining.Start = appendKeyAfter(remaining.Start[:0], iter.Key())
-		if !visitRecord(iter.Key(), iter.Value()) {
-			return corrupt, nil
-		}
-	}
-	if iter.Error() == nil {
+	readErr := readRange(reader, scanRange{Range: *keys}, options, func(dbKey, value []byte) bool {
+		remaining.Start = appendKeyAfter(remaining.Start[:0], dbKey)
+		return visitRecord(dbKey, value)
+	})
+	if readErr == nil {
 		return corrupt, nil
 	}
 
-	if err := d.wrapAndReportReadError(iter.Error()); !errors.Is(err, ErrCorrupt) {
+	if err := d.wrapAndReportReadError(readErr); !errors.Is(err, ErrCorrupt) {
 		return corrupt, err
 	}
 	corrupt++
@@ -214,27 +210,25 @@ func (d *database) loadScanned(snapshot dbReader, key ring.Key, dbKey, value []b
 // that skips such blocks finds the remaining keys, but may return values that a skipped block had
 // overwritten. Each key is therefore read again with Get, which returns the current value or fails.
 func (d *database) scanPastCorruptBlock(reader dbReader, keys *util.Range, visit func(dbKey, value []byte) (more bool)) (corrupt int, err error) {
-	iter := reader.NewIterator(keys, &opt.ReadOptions{DontFillCache: true, Strict: opt.StrictOverride})
-	defer iter.Release()
-	for iter.Next() {
-		value, err := reader.Get(iter.Key(), &opt.ReadOptions{DontFillCache: true})
+	skipCorrupt := &opt.ReadOptions{DontFillCache: true, Strict: opt.StrictOverride}
+	readErr := readRange(reader, scanRange{Range: *keys}, skipCorrupt, func(dbKey, _ []byte) bool {
+		value, getErr := reader.Get(dbKey, &opt.ReadOptions{DontFillCache: true})
 		switch {
-		case err == nil:
-			if !visit(iter.Key(), value) {
-				return corrupt, nil
-			}
-		case errors.Is(err, leveldb.ErrNotFound): // deleted in a skipped block
-		case lderrors.IsCorrupted(err):
+		case getErr == nil:
+			return visit(dbKey, value)
+		case errors.Is(getErr, leveldb.ErrNotFound): // deleted in a skipped block
+		case lderrors.IsCorrupted(getErr):
 			corrupt++
-			_ = d.wrapAndReportReadError(err) // reports the corruption
+			_ = d.wrapAndReportReadError(getErr) // reports the corruption
 		default:
-			return corrupt, d.wrapAndReportReadError(err)
+			err = d.wrapAndReportReadError(getErr)
 		}
+		return err == nil
+	})
+	if readErr != nil && !lderrors.IsCorrupted(readErr) {
+		return corrupt, d.wrapAndReportReadError(readErr)
 	}
-	if err := iter.Error(); err != nil && !lderrors.IsCorrupted(err) {
-		return corrupt, d.wrapAndReportReadError(err)
-	}
-	return corrupt, nil
+	return corrupt, err
 }
 
 // appendKeyAfter appends the smallest database key that sorts after dbKey.

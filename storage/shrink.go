@@ -12,8 +12,7 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// The limits of what ShrinkExpired reads with one iterator. An open iterator keeps compactions from
-// freeing space, so none stays open during a pause.
+// The limits of what ShrinkExpired reads between two pauses.
 const (
 	shrinkBatchSize    = 256    // objects with values
 	maxSkippedPerBatch = 16_384 // queue entries of tombstones and markers
