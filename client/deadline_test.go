@@ -37,7 +37,9 @@ func skewedNode(skew time.Duration, applied *atomic.Int64) http.HandlerFunc {
 			respond(http.StatusGatewayTimeout, problemDeadlinePassed)(w, r)
 			return
 		}
-		applied.Add(1)
+		if r.Method != http.MethodGet {
+			applied.Add(1)
+		}
 		success(w, r)
 	}
 }

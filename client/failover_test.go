@@ -181,6 +181,8 @@ func TestFailoverRule(t *testing.T) {
 				if repeated := second.Load() > 0; repeated != test.repeated {
 					t.Errorf("repeated: %t, want %t", repeated, test.repeated)
 				}
+				time.Sleep(time.Until(began.Add(silenceLimit)))
+				synctest.Wait()
 				assert.Equal(t, 1, c.rotation.order()[0], "node of the next request")
 			})
 		})

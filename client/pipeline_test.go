@@ -137,7 +137,7 @@ func TestPipelinedCallsKeepTheirDeadlines(t *testing.T) {
 		assert.ErrorIs(t, err, context.DeadlineExceeded, "the slow write")
 		err = put(ctx, c)
 		assert.Equal(t, api.NotApplied, outcomeOf(err), "a write after its deadline")
-		first.wantCalls(t, 4, 0)
+		first.wantCalls(t, 4, 1) // the probe after the abandoned write
 		second.wantCalls(t, 0, 0)
 		assert.Zero(t, hanging.Load(), "the node still serves the write")
 	})

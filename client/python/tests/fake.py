@@ -44,6 +44,7 @@ class FakeRuntime(BlockingRuntime):
         self.script: list[Step] = []
         self.requests: list[httpx.Request] = []
         self.connections = 0
+        self.probe: httpx.Response | Exception = ok()  # the result of each probe, outside the script
         self.body = b""
 
     def connection(self, tls: ssl.SSLContext, clean_up: object) -> Connection:
@@ -57,6 +58,10 @@ class FakeRuntime(BlockingRuntime):
         self.now += seconds
 
     async def send(self, request: httpx.Request, deadline: float) -> httpx.Response:
+        if request.url.path == "/livez":
+            if isinstance(self.probe, Exception):
+                raise self.probe
+            return self.probe
         self.requests.append(request)
         step = self.script.pop(0)
         if isinstance(step, float):

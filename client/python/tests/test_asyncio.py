@@ -34,7 +34,9 @@ class CancellationTest(unittest.IsolatedAsyncioTestCase):
         closed = asyncio.Event()
 
         async def stall(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await reader.readline()
+            if b"/livez" in await reader.readline():
+                writer.close()
+                return
             limit.reschedule(0)
             await reader.read()
             writer.close()
@@ -46,6 +48,7 @@ class CancellationTest(unittest.IsolatedAsyncioTestCase):
                 async with limit:
                     await db.put("b", "k", 1)
             await asyncio.wait_for(closed.wait(), 60)
+            await db.close()  # its probe needs the server
 
     async def test_own_timeout_ends_a_response_that_trickles(self) -> None:
         async def trickle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -30,14 +30,16 @@ function virtual(name, body) {
       now = next.at;
       next.fire();
     }
+    await setImmediate(); // lets a probe get its response
     assert.equal(timers.size, 0, "a timer would keep the process alive");
   });
 }
 
-// Returns a client whose requests get these responses in turn. The last one repeats.
+// Returns a client whose requests get these responses in turn. The last one repeats. Probes succeed.
 function scripted(responses, nodes = ["a", "b", "c"], config = {}) {
   const requests = [];
   const fetch = async (url, init) => {
+    if (new URL(url).pathname === "/livez") return ok();
     requests.push({ ...init, url: new URL(url), at: performance.now() });
     return responses[Math.min(requests.length, responses.length) - 1](init);
   };

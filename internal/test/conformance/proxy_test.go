@@ -114,6 +114,9 @@ func (p *proxy) handler(node *proc.Process) http.HandlerFunc {
 			http.NotFound(w, r) // a pipeline would hide its requests
 			return
 		}
+		if r.URL.Path == "/livez" {
+			return // a probe must not take the fault of a request
+		}
 		body, err := io.ReadAll(r.Body)
 		abortOn(err)
 		x := &exchange{proxy: p, node: node, w: w, request: r, body: body, arrived: time.Now()}
