@@ -128,6 +128,7 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string) (delet
 		Method: http.MethodDelete,
 		Path:   keysPath + url.PathEscape(bucket),
 		Query:  url.Values{"prefix": {prefix}},
+		slot:   held,
 		Each: func(line []byte) error {
 			if c.call.hasDefaultLimit {
 				timeout.Reset(defaultTimeout)

@@ -78,6 +78,7 @@ type Config struct {
 	// MaxInFlight limits the concurrent requests; 0 means DefaultMaxInFlight. Further calls wait. Watches
 	// do not count, and the renewals and long polls of locks each have a limit of the same size.
 	// Bodies above 160 KiB also share 10 MiB, or proportionally more if MaxInFlight exceeds the default.
+	// Requests to a node that has been silent for 2 s stop counting, if the earlier ones were fast.
 	MaxInFlight int
 	UserAgent   string // "" = "rondo-client"
 	// User and Password are the credentials; leave both empty for anonymous access. User is optional,
@@ -132,6 +133,7 @@ type Client struct {
 	limiters        *limiters
 	call            *call      // nil if each request is a call of its own; see beginCall
 	cleanups        *sync.Map  // has a channel for each Lock.abandon in progress, which is closed at its end
+	probes          *sync.Map  // by node: a func() that ends a probeIfAbandoned in progress
 	failovers       *sync.Pool // of *failover
 }
 
@@ -164,6 +166,7 @@ func New(config Config) (*Client, error) {
 		streaks:       &streaks{},
 		limiters:      newLimiters(config.MaxInFlight),
 		cleanups:      &sync.Map{},
+		probes:        &sync.Map{},
 		failovers:     &sync.Pool{},
 		lastReconnect: &atomic.Pointer[time.Time]{},
 	}
@@ -287,6 +290,9 @@ func parseNodeURL(s, scheme string) (*url.URL, error) {
 func (c *Client) Close() {
 	for done := range c.cleanups.Range {
 		<-done.(chan struct{})
+	}
+	for _, stop := range c.probes.Range {
+		stop.(func())()
 	}
 	c.closeConnections()
 }

@@ -31,9 +31,10 @@ func (c *Client) hedgeDelay(ctx context.Context, r Request) time.Duration {
 
 // attempt is a request to one node.
 type attempt struct {
-	node int  // index in Client.nodes
-	late bool // it was silent for the hedge delay
-	done bool // failover has taken it from the channel finished
+	node  int       // index in Client.nodes
+	heard time.Time // when it started, or checkSilence last saw a part of its response
+	late  bool      // it has made the client leave the node as unresponsive
+	done  bool      // failover has taken it from the channel finished
 
 	// An attempt is a call on a pipeline, or else an ordinary request in a goroutine of its own.
 	pipeline      *pipeline.Conn // nil for an ordinary request
@@ -70,7 +71,7 @@ type failover struct {
 
 	attempts   []*attempt    // in the order in which they started
 	finished   chan *attempt // has room for all attempts
-	hedgeTimer *time.Timer   // fires after the hedge delay
+	hedgeTimer *time.Timer   // fires after the hedge delay, and for checkSilence
 	running    int
 	failures   []*Error // of the attempts that have finished
 }
@@ -115,8 +116,17 @@ func (c *Client) send(ctx context.Context, callerDone <-chan struct{}, r Request
 	r.Header = addTraceparent(ctx, r.Header)
 	f := c.newFailover(r, order)
 	defer f.release()
+	if r.slot != nil {
+		r.slot.sent = time.Now()
+	}
+	hadTime := ctx.Err() == nil
 	decisive := f.run(ctx, callerDone)
 	decisive = f.cancelOthers(decisive)
+	if hadTime {
+		for _, a := range f.attempts {
+			c.probeIfAbandoned(a)
+		}
+	}
 	if decisive != nil && decisive.err == nil {
 		return decisive, nil
 	}
@@ -126,10 +136,11 @@ func (c *Client) send(ctx context.Context, callerDone <-chan struct{}, r Request
 // run returns the first attempt with a definite answer, or nil if there is none.
 func (f *failover) run(ctx context.Context, callerDone <-chan struct{}) *attempt {
 	delay := f.client.hedgeDelay(ctx, f.request)
-	f.hedgeTimer.Reset(delay)
+	latest := f.startNext(ctx)
+	hedgeAt := latest.heard.Add(delay)
+	f.hedgeTimer.Reset(min(delay, silenceCheckInterval))
 	defer f.hedgeTimer.Stop()
 
-	latest := f.startNext(ctx)
 	canceled := false
 	for isFirstWait := true; f.running > 0; isFirstWait = false {
 		var ended <-chan struct{}
@@ -166,12 +177,12 @@ func (f *failover) run(ctx context.Context, callerDone <-chan struct{}) *attempt
 			latest = f.startNext(ctx)
 
 		case <-f.hedgeTimer.C:
-			if f.pollBytesReceived() {
+			if f.checkSilence() {
 				break // a large response on a slow network is not silence
 			}
-			if !latest.late && !latest.done {
-				latest.late = true
-				f.client.leaveUnresponsive(latest.node)
+			if left := time.Until(hedgeAt); left > 0 {
+				f.hedgeTimer.Reset(min(left, silenceCheckInterval))
+				continue
 			}
 			switch {
 			case !f.hasNext(ctx):
@@ -185,21 +196,10 @@ func (f *failover) run(ctx context.Context, callerDone <-chan struct{}) *attempt
 				latest.cancel(context.Canceled)
 			}
 		}
-		f.hedgeTimer.Reset(delay)
+		hedgeAt = time.Now().Add(delay)
+		f.hedgeTimer.Reset(min(delay, silenceCheckInterval))
 	}
 	return nil
-}
-
-// pollBytesReceived reports whether a part of any response has arrived since the last call.
-func (f *failover) pollBytesReceived() bool {
-	receiving := false
-	for _, a := range f.attempts {
-		// A finished attempt is no reason to wait longer for other nodes.
-		if !a.done && a.receiving.Swap(false) {
-			receiving = true
-		}
-	}
-	return receiving
 }
 
 func (f *failover) hasNext(ctx context.Context) bool {
@@ -207,7 +207,7 @@ func (f *failover) hasNext(ctx context.Context) bool {
 }
 
 func (f *failover) startNext(ctx context.Context) *attempt {
-	a := &attempt{node: f.order[len(f.attempts)]}
+	a := &attempt{node: f.order[len(f.attempts)], heard: time.Now()}
 	f.attempts = append(f.attempts, a)
 	f.running++
 	if !f.startPipelined(ctx, a) {
@@ -244,13 +244,17 @@ func (f *failover) recordAttempt(a *attempt) {
 func (f *failover) updateNodeOrder(ctx context.Context, a *attempt) {
 	rotation := f.client.rotation
 	if a.err != nil && a.err.Status == 0 {
-		if ctx.Err() == nil { // otherwise the caller has given up, which is not the node's fault
-			f.client.leaveUnresponsive(a.node)
+		wasAbandoned := ctx.Err() != nil || errors.Is(a.err, context.Canceled)
+		if !wasAbandoned {
+			f.client.leaveUnresponsive(a)
 		}
 		return
 	}
 	if !a.late {
 		rotation.markResponsive(a.node)
+	}
+	if a.err != nil && isCallersTimeout(ctx, &a.err.Problem) {
+		return
 	}
 	isOpenStream := a.err == nil && f.request.Each != nil // a watch always closes its connection
 	isDraining := a.closesConnection() && !isOpenStream
@@ -260,13 +264,6 @@ func (f *failover) updateNodeOrder(ctx context.Context, a *attempt) {
 	if a.err != nil && (a.err.Code == api.CodeQuorumUnavailable || a.err.Code == api.CodeQuorumTimeout) {
 		f.client.reconnect()
 	}
-}
-
-// leaveUnresponsive makes later requests avoid a node that did not answer.
-func (c *Client) leaveUnresponsive(node int) {
-	c.rotation.demoteUnresponsive(node)
-	c.locator.probeSoon()
-	c.reconnect()
 }
 
 // reconnect is how a client with a single address leaves a failing node. That address is usually a load

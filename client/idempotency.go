@@ -156,6 +156,7 @@ func (c *Client) patchExisting(ctx context.Context, r Request, out *api.Object) 
 // until the deadline. Like any other request, it fails immediately if no node is reachable. held is nil
 // for the renewal or release of a lock, which treats overload like any temporary error.
 func (c *Client) retryIdempotentWrite(ctx context.Context, deadline time.Time, held *slot, write *idempotentWrite, r Request, out api.Response) error {
+	r.slot = held
 	corrections := 0
 	for try := 1; ; try++ {
 		if !write.uncertain {

@@ -14,6 +14,12 @@ import (
 // 10 MiB, a little less than a node accepts from one user. It would receive more only to refuse it.
 const bytesPerSlot = 160 << 10
 
+// Credit is counted in multiples of the whole limit; see slot.writeOff.
+const (
+	maxCredit         = 3
+	firstUploadCredit = 0.001 // enough for one, because the network may be slow
+)
+
 // uploadBytes returns how much of a body counts toward the limit on uploads.
 func uploadBytes(body []byte) int {
 	if len(body) <= bytesPerSlot {
@@ -31,16 +37,18 @@ type limiters struct {
 }
 
 func newLimiters(slots int) *limiters {
-	return &limiters{
-		requests: limiter{free: slots, maxBytes: bytesPerSlot * float64(max(slots, DefaultMaxInFlight))},
-		leases:   limiter{free: slots},
-		polls:    limiter{free: slots},
-	}
+	return &limiters{requests: newLimiter(slots), leases: newLimiter(slots), polls: newLimiter(slots)}
+}
+
+func newLimiter(slots int) limiter {
+	maxBytes := bytesPerSlot * float64(max(slots, DefaultMaxInFlight))
+	return limiter{slots: slots, free: slots, maxBytes: maxBytes, smallCredit: 1, uploadCredit: firstUploadCredit}
 }
 
 // limiter limits the requests in flight, and the bytes of the uploads among them. It is safe for concurrent use.
 type limiter struct {
 	mu         sync.Mutex
+	slots      int
 	free       int       // slots
 	lastServed time.Time // when a node last served a request while others were waiting
 
@@ -58,6 +66,10 @@ type limiter struct {
 	maxBytes  float64 // limit of bytes; a float, because MaxInFlight may be math.MaxInt
 	bytes     int     // of the uploads in flight
 	wasUpload bool    // the last waiter that got a slot
+
+	// Small requests cannot earn credit for uploads, because they are fast on a slow network too.
+	smallCredit  float64
+	uploadCredit float64
 }
 
 type waiter struct {
@@ -170,13 +182,13 @@ func (l *limiter) extend(call *call, bytes int, left time.Duration) {
 	}
 }
 
-// release frees the slot of a request that has ended with err, which may be nil.
+// release is slot.release for a request that cannot be written off.
 func (l *limiter) release(bytes int, err error) {
-	e, isRequestError := errors.AsType[*Error](err)
-	wasServed := err == nil || isRequestError && !e.isNodeFailure()
+	(&slot{limiter: l, bytes: bytes}).release(err)
+}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// recordEndLocked notes whether the queues have moved with the end of a request.
+func (l *limiter) recordEndLocked(bytes int, wasServed bool) {
 	if wasServed && l.fresh.Len() > 0 {
 		l.lastServed = time.Now()
 	}
@@ -187,7 +199,24 @@ func (l *limiter) release(bytes int, err error) {
 	if wasServed && movesUploads {
 		l.lastUploadServed = time.Now()
 	}
-	l.passOnLocked(bytes)
+}
+
+// creditLocked returns the credit for a kind of request, and the share of the limit that this one takes.
+func (l *limiter) creditLocked(bytes int) (credit *float64, share float64) {
+	share = min(max(1/float64(l.slots), float64(bytes)/l.maxBytes), 1)
+	if bytes > 0 {
+		return &l.uploadCredit, share
+	}
+	return &l.smallCredit, share
+}
+
+// promptTimeLocked returns how soon a request must be served to earn credit. An upload must show that the
+// network can carry the whole limit within silenceLimit.
+func (l *limiter) promptTimeLocked(bytes int) time.Duration {
+	if bytes == 0 {
+		return silenceLimit
+	}
+	return time.Duration(float64(silenceLimit) * min(float64(l.bytes)/l.maxBytes, 1))
 }
 
 // passOnLocked gives a slot and its bytes to the next waiters, or frees them.
@@ -240,19 +269,52 @@ func firstNonEmpty(first, second *list.List) *list.List {
 
 // slot is an acquired slot of a limiter, which its request gives up while it waits after overload.
 type slot struct {
-	limiter    *limiter
-	bytes      int // see uploadBytes
-	isReleased bool
+	limiter      *limiter
+	bytes        int // see uploadBytes
+	isReleased   bool
+	sent         time.Time // when its latest round began
+	isWrittenOff bool      // it no longer counts toward the limit
 
 	// caller is set if the request outlives its caller's context. The wait after overload does not.
 	caller context.Context
 }
 
-// release is limiter.release, unless the slot is already released.
+// release frees the slot of a request that has ended with err, which may be nil. Further calls do nothing.
 func (s *slot) release(err error) {
-	if !s.isReleased {
-		s.isReleased = true
-		s.limiter.release(s.bytes, err)
+	if s.isReleased {
+		return
+	}
+	s.isReleased = true
+	e, isRequestError := errors.AsType[*Error](err)
+	wasServed := err == nil || isRequestError && !e.isNodeFailure()
+
+	l := s.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.recordEndLocked(s.bytes, wasServed)
+	if wasServed && time.Since(s.sent) < l.promptTimeLocked(s.bytes) {
+		credit, share := l.creditLocked(s.bytes)
+		*credit = min(*credit+share, maxCredit)
+	}
+	if !s.isWrittenOff {
+		l.passOnLocked(s.bytes)
+	}
+}
+
+// writeOff passes the slot on while its request keeps waiting for a silent node. That takes credit, which
+// only prompt responses earn: if all nodes or the network are slow, more requests would make it worse. The
+// slot may be nil.
+func (s *slot) writeOff() {
+	if s == nil || s.isWrittenOff {
+		return
+	}
+	l := s.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if credit, share := l.creditLocked(s.bytes); *credit > 0 {
+		*credit -= share
+		s.isWrittenOff = true
+		l.passOnLocked(s.bytes)
 	}
 }
 
@@ -271,7 +333,7 @@ func (s *slot) waitOutOverload(ctx context.Context, deadline time.Time, refusal 
 		refusal.roundTime += time.Since(queued) // so that an update or a transaction gives up too
 		return false
 	}
-	s.isReleased = false
+	*s = slot{limiter: s.limiter, bytes: s.bytes, caller: s.caller}
 	return true
 }
 

@@ -47,7 +47,8 @@ type Request struct {
 	// the duration of the request. Streams and long polls do not count toward Config.MaxInFlight.
 	Each func(line []byte) error
 
-	txn []api.TxnOperation // the operations in Body, if the request is a transaction
+	txn  []api.TxnOperation // the operations in Body, if the request is a transaction
+	slot *slot              // nil if the request has none of limiters.requests
 
 	// keyIssued is when the client generated the idempotency key, or zero. It has no monotonic reading,
 	// because that clock stops while the machine is suspended.
@@ -84,11 +85,11 @@ func (r Request) longPollWait() time.Duration {
 // *Error, except for responses that cannot be parsed.
 //
 // A client starts at a random node and stays there until that node fails: it is unreachable,
-// responds with a 5xx status, or does not respond for a third of the request's timeout (at most 2
-// s). Later requests then go to the next node, as they do after a response with "Connection:
-// close". The failed request is retried there if that is safe: it is a read, has an
-// Idempotency-Key, or was certainly not applied. A slow node may still respond meanwhile, and the
-// first definite response wins. A stream fails over only until its headers have arrived.
+// responds with a 5xx status, or is silent for 2 s. Later requests then go to the next node, as they
+// do after a response with "Connection: close". The failed request is retried there if that is safe:
+// it is a read, has an Idempotency-Key, or was certainly not applied. If a third of its timeout is
+// less than 2 s, it waits only that long. A slow node may still respond meanwhile, and the first
+// definite response wins. A stream fails over only until its headers have arrived.
 //
 // A request that is refused as overloaded is repeated until the call's time limit, unless it is a
 // stream or a long poll.
@@ -115,6 +116,7 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) (err error
 		return err
 	}
 	defer func() { held.release(err) }()
+	r.slot = held
 	return c.retryOverloaded(ctx, until, held, func() error {
 		return c.sendRound(ctx, min(time.Until(until), c.timeLimit()), r, out)
 	})
@@ -144,7 +146,10 @@ func (c *Client) sendRound(ctx context.Context, limit time.Duration, r Request, 
 	*out.Meta() = api.ResponseMeta{From: from, Raw: a.body}
 
 	// A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
-	if batch, ok := out.(*api.Results); ok && slices.ContainsFunc(batch.Results, isServerError) {
+	isNodesFault := func(result api.Result) bool {
+		return isServerError(result) && !isCallersTimeout(limited, &result.Problem)
+	}
+	if batch, ok := out.(*api.Results); ok && slices.ContainsFunc(batch.Results, isNodesFault) {
 		c.rotation.demote(a.node)
 	}
 	return nil
@@ -163,6 +168,9 @@ func (c *Client) nodeTimeout(ctx context.Context) time.Duration {
 	}
 	return timeLeft
 }
+
+// errSilentStream is the cause with which to cancel a stream whose node has stopped sending.
+var errSilentStream = errors.New("the stream is silent")
 
 // streamLines calls r.Each for the lines of the first node that answers. If the stream ends without an
 // error, it returns the index of that node.
@@ -190,8 +198,9 @@ func (c *Client) streamLines(ctx context.Context, r Request) (node int, err erro
 		}
 	}
 	if err := lines.Err(); err != nil {
-		// This includes a canceled context, which is how callers give up on a silent stream.
-		c.rotation.demote(a.node)
+		if ctx.Err() == nil || errors.Is(context.Cause(ctx), errSilentStream) {
+			c.rotation.demote(a.node)
+		}
 		return 0, noResponseError(from, r, CodeNoAnswer, fmt.Errorf("read progress: %w", err))
 	}
 	return a.node, nil

@@ -132,9 +132,9 @@ func (w *watcher) run(ctx context.Context, report func(error) bool) {
 
 // consumeStream opens one stream, and yields its changes until it ends. The errors within it go to report.
 func (w *watcher) consumeStream(ctx context.Context, report func(error) bool) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	silent := time.AfterFunc(watchIdleTimeout, cancel)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silent := time.AfterFunc(watchIdleTimeout, func() { cancel(errSilentStream) })
 	defer silent.Stop()
 	query := url.Values{"since": {w.resumeToken}}
 	setUnlessEmpty(query, "prefix", w.prefix)

@@ -30,7 +30,7 @@ from ._errors import (
     is_overload_refusal,
     result_expired,
 )
-from ._failover import MAX_TRIES, NETWORK_ERRORS, Cluster, network_error
+from ._failover import MAX_TRIES, NETWORK_ERRORS, Cluster, is_callers_timeout, network_error
 from ._idempotency import SenderPool
 from ._limiter import Call
 from ._listing import Watcher, count_keys, log_watch_error, paginate, read_page
@@ -970,9 +970,11 @@ class AsyncClient:
                 result = decode_result(bucket, operation, entry)
                 self._remember_operation(operation, result)
                 results.append(result)
-            else:
-                results.append(from_problem(entry, read_only=not is_write(operation)))
-            if entry["status"] >= 500:  # a partitioned node answers the batch itself with 200
+                continue
+            error = from_problem(entry, read_only=not is_write(operation))
+            results.append(error)
+            # A partitioned node answers the batch itself with 200.
+            if error.status >= 500 and not is_callers_timeout(error, call.deadline):
                 self._cluster.rotation.demote(reply.node)
         return results
 

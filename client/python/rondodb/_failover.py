@@ -8,7 +8,7 @@ import math
 import os
 import random
 import time
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -31,6 +31,7 @@ from ._nodes import Node, Rotation
 from ._pool import Pool
 from ._runtime import Connection, Runtime
 from ._tls import Trust
+from ._watchdog import SILENCE_LIMIT
 from ._wire import Document, Request, encode_duration, encode_query, parse
 
 MAX_TRIES = 10
@@ -41,6 +42,8 @@ NETWORK_ERRORS = (httpx.TransportError, OSError)
 _MAX_ANSWER_TIME = 2.0  # is set aside for the node's answer after its own timeout
 _MAX_TIME_LIMIT = 365 * 86400.0  # keeps the deadline of a write a valid date
 _MAX_PATIENCE = 2.0
+_MIN_PROBE_TIME = 1.0
+_TIMEOUTS = (httpx.TimeoutException, TimeoutError)
 _CONNECT_TIMEOUT = 3.0
 _STREAM_IDLE_TIMEOUT = 22.0  # a healthy node sends a heartbeat every ten seconds
 _MIN_RECONNECT_INTERVAL = 1.0
@@ -172,7 +175,7 @@ class Cluster:
         while True:
             began = time.monotonic()
             try:
-                return await self.send_round(request, call.deadline)
+                return await self.send_round(request, call.deadline, slot)
             except RondoError as error:
                 if not is_overload_refusal(error):
                     raise
@@ -183,10 +186,10 @@ class Cluster:
                     raise
             call.started = time.monotonic()  # the wait is not part of the next round
 
-    async def send_round(self, request: Request, deadline: float) -> Reply:
+    async def send_round(self, request: Request, deadline: float, slot: Slot | None = None) -> Reply:
         """Make one round through the nodes. The caller has a slot, or needs none."""
         try:
-            return await self._fail_over(request, deadline)
+            return await self._fail_over(request, deadline, slot)
         except RondoError as error:
             if request.omit_deadline or request.is_too_old_to_resend:
                 raise
@@ -195,15 +198,13 @@ class Cluster:
         # A corrected deadline might fail again, because the nodes behind one address can disagree.
         request.omit_deadline = True
         try:
-            return await self._fail_over(request, deadline)
+            return await self._fail_over(request, deadline, slot)
         finally:
             request.omit_deadline = False
 
-    async def _fail_over(self, request: Request, deadline: float) -> Reply:
+    async def _fail_over(self, request: Request, deadline: float, slot: Slot | None) -> Reply:
         pool = self.pool()
-        first = self.rotation.first
-        if first.has_become_silent():
-            self._leave_unresponsive(first)
+        pool.watchdog.check()
         queue = self.rotation.order()
         limit = deadline - time.monotonic()
         patience = min(_MAX_PATIENCE, limit / 3) + request.long_poll
@@ -224,12 +225,13 @@ class Cluster:
                 connect = left  # in a burst, a busy process needs long for its TLS handshakes
             timeouts = {"connect": connect, "write": wait, "read": wait}
             try:
-                return await self._attempt(pool, node, request, timeouts, patience, deadline)
+                return await self._attempt(pool, node, request, timeouts, deadline, slot)
             except RondoError as error:
                 failure = error
 
             failures.append(failure)
-            self._record_failure(node, failure)
+            if not is_callers_timeout(failure, deadline):
+                self._record_failure(node, failure)
             # An overloaded node can serve the request later, even if the others cannot.
             if failure.status and not is_overload_refusal(refusal):
                 refusal = failure
@@ -251,45 +253,84 @@ class Cluster:
         node: Node,
         request: Request,
         timeouts: dict[str, float],
-        patience: float,
         deadline: float,
+        slot: Slot | None,
     ) -> Reply:
         outgoing = self._build(node, request, timeouts, deadline)
         generation = pool.generation
         connection = pool.take(node, self._trust.context)
         sent = time.time()
-        due = time.monotonic() + patience
-        node.waiting[connection] = due
+        began = time.monotonic()
+        is_late = False
+
+        def on_silence() -> None:
+            nonlocal is_late
+            is_late = True
+            self._leave_unresponsive(node)
+            if slot:
+                pool.requests.write_off(slot)  # only now, so that the next call starts elsewhere
+
+        pool.watchdog.start(on_silence, request.long_poll)
         try:
-            try:
-                response = await connection.send(outgoing, deadline)
-            finally:
-                node.waiting.pop(connection, None)
-            is_late = time.monotonic() > due
+            response = await connection.send(outgoing, deadline)
             if request.streaming and response.is_success:
                 timeouts["read"] = _STREAM_IDLE_TIMEOUT  # httpx looks it up again for the body
                 return Reply(node, {}, connection)
-            body = await _read_body(connection, deadline)
+            body = await _read_body(connection, deadline, lambda: pool.watchdog.start(on_silence))
             document = parse(body) if response.is_success else {}
         except BaseException as error:
+            pool.watchdog.stop(on_silence)  # it may set is_late
             connection.close()
-            if isinstance(error, (*NETWORK_ERRORS, ValueError)):
+            has_failed = isinstance(error, (*NETWORK_ERRORS, ValueError))
+            if has_failed and not isinstance(error, _TIMEOUTS):
+                self._leave_unresponsive(node)
+            elif not is_late:
+                self._probe(pool, node, time.monotonic() - began)
+            if has_failed:
                 raise network_error(node, request, error) from error
             request.uncertain = not request.read_only  # the caller was cancelled
             raise
+        finally:
+            pool.watchdog.stop(on_silence)
         pool.give_back(node, connection, generation)
 
         if date := _parse_date(response.headers.get("Date")):
             node.observe_clock(date, sent)
-        if is_late:
-            self._leave_unresponsive(node)
-        else:
+        if not is_late:
             node.silent_until = 0
         if response.headers.get("Connection") == "close":  # the node is draining
             self.rotation.demote(node)
         if not response.is_success:
             raise _response_error(node, request, response, body)
         return Reply(node, document, connection)
+
+    def _probe(self, pool: Pool, node: Node, waited: float) -> None:
+        """Find out in the background whether the node of an abandoned attempt is silent.
+
+        Otherwise, callers that never wait for SILENCE_LIMIT would stay at a frozen node.
+        """
+        limit = max(SILENCE_LIMIT - waited, _MIN_PROBE_TIME)
+        timeouts = {"connect": limit, "write": limit, "read": limit}
+
+        async def probe() -> None:
+            deadline = time.monotonic() + limit
+            livez = Request("GET", "/livez", {}, read_only=True, streaming=True)
+            connection = pool.take(node, self._trust.context)
+            try:
+                await connection.send(self._build(node, livez, timeouts, deadline), deadline)
+            except NETWORK_ERRORS as error:
+                if isinstance(error, _TIMEOUTS):  # the next request finds others without delay
+                    self._leave_unresponsive(node)
+            finally:
+                pool.probed.discard(node)
+                connection.close()
+
+        if node not in pool.probed:
+            pool.probed.add(node)
+            try:
+                pool.clean_up(probe)
+            except RuntimeError:  # there is no thread for it; the next abandoned attempt asks again
+                pool.probed.discard(node)
 
     def _build(
         self, node: Node, request: Request, timeouts: dict[str, float], deadline: float
@@ -325,8 +366,6 @@ class Cluster:
         return min(max(timeout, 0.001), 60)
 
     def _record_failure(self, node: Node, error: RondoError) -> None:
-        if error.status == 0:
-            self._leave_unresponsive(node)
         # A partitioned node has not heard of new passwords and grants.
         if error.status >= 500 or error.status in (401, 403):
             self.rotation.demote(node)
@@ -342,6 +381,15 @@ class Cluster:
         if self._has_one_address and time.monotonic() >= self._next_reconnect:
             self._next_reconnect = time.monotonic() + _MIN_RECONNECT_INTERVAL
             self.pool().disconnect()
+
+
+def is_callers_timeout(error: RondoError, deadline: float) -> bool:
+    """Report whether an error that has just arrived says only that the caller's time is over.
+
+    A node that has had enough time was silent first.
+    """
+    is_timeout = error.status == 504 or error.code == "contention"
+    return is_timeout and deadline - time.monotonic() <= _MAX_ANSWER_TIME
 
 
 def _can_fail_over(request: Request, error: RondoError) -> bool:
@@ -413,12 +461,13 @@ def _response_error(
     return error
 
 
-async def _read_body(connection: Connection, deadline: float) -> bytes:
+async def _read_body(connection: Connection, deadline: float, on_part: Callable[[], None]) -> bytes:
     parts: list[bytes] = []
     while part := await connection.read(deadline):
         if parts and time.monotonic() > deadline:  # httpx limits only the wait for each part
             raise TimeoutError("timed out during the response")
         parts.append(part)
+        on_part()
     return b"".join(parts)
 
 

@@ -48,7 +48,7 @@ class Sender:
             now = time.monotonic()
             round_deadline = min(deadline, now + max((deadline - now) / 2, USUAL_NODE_TIMEOUT))
             try:
-                return (await cluster.send_round(request, round_deadline)).document
+                return (await cluster.send_round(request, round_deadline, slot)).document
             except RondoError as failure:
                 error = as_uncertain(request, failure) if request.uncertain else failure
 

@@ -8,12 +8,16 @@ from dataclasses import dataclass
 
 from ._errors import RondoError, not_sent
 from ._runtime import Event, Runtime
+from ._watchdog import SILENCE_LIMIT, Watchdog
 
 DEFAULT_TIMEOUT = 15.0
 _MAX_RESERVE = 2.0
 # A larger body is an upload. Uploads share this much for each slot: by default 10 MiB, a little
 # less than a node accepts from one user. It would receive more only to refuse it.
 _BYTES_PER_SLOT = 160 << 10
+# Credit is counted in multiples of the whole limit; see Limiter.write_off.
+_MAX_CREDIT = 3
+_FIRST_UPLOAD_CREDIT = 0.001  # enough for one, because the network may be slow
 
 
 @dataclass
@@ -44,8 +48,10 @@ class Call:
 class Limiter:
     """Limits the requests in flight, and the bytes of uploads. It is safe for concurrent use."""
 
-    def __init__(self, runtime: Runtime, slots: int) -> None:
+    def __init__(self, runtime: Runtime, slots: int, watchdog: Watchdog | None = None) -> None:
         self._runtime = runtime
+        self._watchdog = None if runtime.loop() else watchdog  # only without a timer of its own
+        self._slots = slots
         self._mutex = threading.Lock()  # guards the fields below, and is never held during a wait
         self._free = slots
         self._last_served = -math.inf  # when a node last served a request
@@ -62,6 +68,8 @@ class Limiter:
         self._max_bytes = max(slots * _BYTES_PER_SLOT, 10 << 20)
         self._bytes = 0  # of the uploads in flight
         self._was_upload = False  # the last waiter that got a slot
+        # Small requests cannot earn credit for uploads (True): they are fast on a slow network too.
+        self._credit = {False: 1.0, True: _FIRST_UPLOAD_CREDIT}
 
     def try_acquire(self) -> "Slot | None":
         with self._mutex:
@@ -83,7 +91,7 @@ class Limiter:
             call.started = time.monotonic()
         return slot
 
-    def release(self, size: int = 0, *, was_served: bool) -> None:
+    def release(self, size: int = 0, *, was_served: bool, slot: "Slot | None" = None) -> None:
         with self._mutex:
             if size:
                 self._has_upload_failed = not was_served
@@ -91,7 +99,29 @@ class Limiter:
                 self._last_served = time.monotonic()
                 if size or (not self._has_upload_failed and self._next_upload_fits()):
                     self._last_upload_served = self._last_served
-            self._pass_on(size)
+            # An upload must show that the network can carry the whole limit within SILENCE_LIMIT.
+            prompt = SILENCE_LIMIT * (min(self._bytes / self._max_bytes, 1) if size else 1)
+            if was_served and slot and time.monotonic() - slot.granted < prompt:
+                earned = self._credit[size > 0] + self._share(size)
+                self._credit[size > 0] = min(earned, _MAX_CREDIT)
+            if not (slot and slot.is_written_off):
+                self._pass_on(size)
+
+    def write_off(self, slot: "Slot") -> None:
+        """Pass a slot on while its request keeps waiting for a silent node.
+
+        That takes credit, which only prompt responses earn: if all nodes or the network are slow,
+        more requests would make it worse.
+        """
+        with self._mutex:
+            if slot.is_held and not slot.is_written_off and self._credit[slot.size > 0] > 0:
+                self._credit[slot.size > 0] -= self._share(slot.size)
+                slot.is_written_off = True
+                self._pass_on(slot.size)
+
+    def _share(self, size: int) -> float:
+        """Return the part of the limit that a request takes."""
+        return min(max(1 / self._slots, size / self._max_bytes), 1)
 
     async def _wait(self, call: Call, size: int) -> "Slot":
         queue = self._started if call.has_started else self._fresh
@@ -107,7 +137,8 @@ class Limiter:
                 return Slot(self, size)  # it has not waited, so it needs no reserve
         try:
             while True:
-                has_slot = await granted.wait(call.deadline - reserve - time.monotonic())
+                pause = self._watchdog.check() if self._watchdog else math.inf
+                has_slot = await granted.wait(min(call.deadline - reserve - time.monotonic(), pause))
                 if size:
                     call.note_progress(self._last_upload_served, left)
                 elif not call.has_started:
@@ -162,21 +193,25 @@ class Slot:
 
     def __init__(self, limiter: Limiter, size: int = 0) -> None:
         self._limiter = limiter
-        self._size = size  # of the body, if it is an upload
-        self._is_held = True
+        self.size = size  # of the body, if it is an upload
+        self.is_held = True
+        self.granted = time.monotonic()
+        self.is_written_off = False  # it no longer counts toward the limit
 
     def release(self, *, was_served: bool) -> None:
-        if self._is_held:
-            self._is_held = False
-            self._limiter.release(self._size, was_served=was_served)
+        if self.is_held:
+            self.is_held = False
+            self._limiter.release(self.size, was_served=was_served, slot=self)
 
     async def reacquire(self, call: Call) -> bool:
         """Report whether the slot is back in time."""
         try:
-            await self._limiter.acquire(call, self._size)
+            await self._limiter.acquire(call, self.size)
         except RondoError:
             return False  # an earlier error has the outcome of the call
-        self._is_held = True
+        self.granted = time.monotonic()
+        self.is_written_off = False
+        self.is_held = True
         return True
 
     def __enter__(self) -> "Slot":

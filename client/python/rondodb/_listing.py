@@ -230,9 +230,13 @@ class Watcher:
         except (*NETWORK_ERRORS, ValueError) as error:
             if isinstance(error, ValueError):
                 self._resume_token = ""  # reading all keys recovers the undecodable change
-            self._cluster.rotation.demote(reply.node)
+            self._leave(reply)
             raise network_error(reply.node, request, error) from error
-        self._cluster.rotation.demote(reply.node)  # a node ends only streams that it cannot serve
+        self._leave(reply)
+
+    def _leave(self, reply: Reply) -> None:
+        if not self._is_stopped:  # a node ends only streams that it cannot serve
+            self._cluster.rotation.demote(reply.node)
 
     async def _expand(self, event: Document) -> AsyncGenerator[_Item, None]:
         """Yield what an event stands for."""

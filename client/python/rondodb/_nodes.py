@@ -6,7 +6,6 @@ import time
 from urllib.parse import urlsplit
 
 from ._errors import InvalidArgumentError
-from ._runtime import Connection
 
 _UNRESPONSIVE_PENALTY = 30  # seconds for which a node that did not answer ranks behind all others
 
@@ -46,22 +45,12 @@ class Node:
         self.url = url
         self.clock_offset = 0.0  # the node's clock minus this machine's
         self.silent_until = 0.0  # the end of its _UNRESPONSIVE_PENALTY
-        # For each attempt that waits for a response, the time at which it counts as silence.
-        self.waiting: dict[Connection, float] = {}
 
     def observe_clock(self, date: float, sent: float) -> None:
         """Correct the offset if it contradicts a Date header, which is rounded down to a second."""
         lowest = date - time.time()
         highest = date + 1 - sent
         self.clock_offset = min(max(self.clock_offset, lowest), highest)
-
-    def has_become_silent(self) -> bool:
-        """Report whether an attempt has become overdue since the last call."""
-        now = time.monotonic()
-        overdue = [connection for connection, due in self.waiting.copy().items() if due < now]
-        for connection in overdue:
-            self.waiting.pop(connection, None)
-        return bool(overdue)
 
 
 class Rotation:
@@ -78,8 +67,6 @@ class Rotation:
     def restart(self) -> None:
         """Start at a random node, so that processes with the same list do not all load one."""
         self.first = random.choice(self._nodes)
-        for node in self._nodes:
-            node.waiting.clear()
 
     def order(self) -> list[Node]:
         first = self.first

@@ -8,6 +8,7 @@ from ._limiter import Limiter
 from ._nodes import Node
 from ._runtime import Connection, Event, Runtime, Work
 from ._session import Session
+from ._watchdog import Watchdog
 
 
 class Pool:
@@ -18,13 +19,15 @@ class Pool:
     """
 
     def __init__(self, runtime: Runtime, max_in_flight: int) -> None:
-        self.requests = Limiter(runtime, max_in_flight)
+        self.watchdog = Watchdog(runtime)
+        self.requests = Limiter(runtime, max_in_flight, self.watchdog)
         # For renewals and releases of locks, which a burst of other calls must not delay.
         self.leases = Limiter(runtime, max_in_flight)
         # For long polls. A waiter for a lock that gets no slot polls with ordinary requests.
         self.polls = Limiter(runtime, max_in_flight)
         # For each watch, the function that ends it, and its session.
         self.watches: dict[Callable[[], None], Session | None] = {}
+        self.probed: set[Node] = set()  # see Cluster._probe
         self.generation = 0  # connections of earlier generations are not reused
 
         self._runtime = runtime

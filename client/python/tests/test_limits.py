@@ -5,7 +5,7 @@ import unittest
 from unittest import mock
 
 import rondodb
-from rondodb._limiter import DEFAULT_TIMEOUT, Call, Limiter, Slot
+from rondodb._limiter import DEFAULT_TIMEOUT, Call, Limiter, Slot, Slot
 from rondodb._runtime import AsyncioRuntime
 
 from .fake import SILENT, ScriptedTest, ok, problem
@@ -91,6 +91,38 @@ class LimiterTest(unittest.IsolatedAsyncioTestCase):
         waiter: asyncio.Task[object] = asyncio.create_task(self.limiter.acquire(call))
         await asyncio.sleep(0)
         return waiter
+
+    async def test_only_prompt_responses_allow_further_write_offs(self) -> None:
+        limiter = Limiter(AsyncioRuntime(), 1)
+
+        async def take(*, is_silent: bool) -> Slot:
+            slot = await limiter.acquire(Call(time.monotonic() + DEFAULT_TIMEOUT))
+            if is_silent:
+                limiter.write_off(slot)
+            return slot
+
+        written_off = await take(is_silent=True)
+        slow = await take(is_silent=True)
+        self.skipped = 10
+        written_off.release(was_served=True)
+        self.assertIsNone(limiter.try_acquire())
+        slow.release(was_served=True)
+        (await take(is_silent=False)).release(was_served=True)
+        await take(is_silent=True)
+        self.assertIsNotNone(limiter.try_acquire())
+
+    async def test_only_fast_uploads_earn_credit(self) -> None:
+        for latency, want in (0.01, 10), (1.0, 1):
+            limiter = Limiter(AsyncioRuntime(), 64)
+            with mock.patch("rondodb._limiter.time") as clock:
+                clock.monotonic.return_value = 0.0
+                for _ in range(20):
+                    with await limiter.acquire(Call(60), MIB):
+                        clock.monotonic.return_value += latency
+                stuck = [await limiter.acquire(Call(60), MIB) for _ in range(10)]
+            for slot in stuck:
+                limiter.write_off(slot)
+            self.assertEqual(sum(slot.is_written_off for slot in stuck), want)
 
     async def test_started_calls_go_first(self) -> None:
         fresh = await self.enqueue()

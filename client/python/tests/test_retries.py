@@ -44,6 +44,33 @@ class FailoverTest(ScriptedTest):
         self.db.get("b", "k")
         self.assertEqual(self.hosts(), "abccb")
 
+    def test_short_timeout_is_not_held_against_a_node(self) -> None:
+        db = rondodb.Client("a,b,c", timeout=0.1)
+        unknown = {"status": 504, "outcome": "unknown"}
+        self.script(SILENT, httpx.Response(504), ok(results=[unknown]), ok())
+        for _ in range(2):
+            self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
+        db.batch("b", [rondodb.Delete("k")])
+        db.close()  # waits for the probe
+        db.put("b", "k", 1)
+        self.assertEqual(self.hosts(), "aaaa")
+
+    def test_interruption_is_not_held_against_a_node(self) -> None:
+        self.script(KeyboardInterrupt(), ok())
+        self.assertRaises(KeyboardInterrupt, self.db.put, "b", "k", 1)
+        self.db.close()
+        self.db.put("b", "k", 1)
+        self.assertEqual(self.hosts(), "aa")
+
+    def test_short_timeout_still_leaves_a_frozen_node(self) -> None:
+        db = rondodb.Client("a,b,c", timeout=0.1)
+        self.fake.probe = httpx.ReadTimeout("timed out")
+        self.script(SILENT, ok())
+        self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
+        db.close()
+        db.put("b", "k", 1)
+        self.assertEqual(self.hosts(), "ab")
+
     def test_read_returns_to_a_slow_node(self) -> None:
         self.script(4.0, 4.0, REFUSED, 4.0)
         self.db.get("b", "k")

@@ -5,7 +5,7 @@ import type { Call } from "./limiter.js";
 import type { PreparedOperation } from "./operation.js";
 import { type BatchOptions, queryOf } from "./options.js";
 import { allowForResend, isDeadlineRefusal, isOverloadRefusal, mayBeSecondCopy, networkError, type Request } from "./request.js";
-import { waitAfterOverload } from "./retry.js";
+import { isCallersTimeout, waitAfterOverload } from "./retry.js";
 import type { Transport } from "./transport.js";
 
 export const MAX_BATCH = 1000;
@@ -103,7 +103,7 @@ async function sendBatch<T>(
       return isWrite ? new WriteResult<T>(bucket, key, wire, source) : new ReadResult<T>(bucket, key, wire, source);
     }
     // A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
-    if (wire.status >= 500) transport.rotation.demote(node);
+    if (wire.status >= 500 && !isCallersTimeout(wire, call.until)) transport.rotation.demote(node);
     const problem = { ...wire, detail: wire.detail ?? "" };
     if (!isWrite) return errorOf({ ...problem, outcome: undefined });
     if (wire.status >= 500) problem.outcome ??= "unknown";

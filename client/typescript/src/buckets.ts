@@ -63,8 +63,8 @@ export async function deletePrefix(transport: Transport, call: Call, bucket: str
   // It needs no deadline, because the node stops when the connection is closed.
   const request = { method: "DELETE", target: `/v1/kv/${checkBucket(bucket)}?${query}`, readOnly: false, stream: true, omitDeadline: true };
 
-  return transport.requests.run(call, async (waitOut) => {
-    const { node, body } = await transport.sendUntilAdmitted<Reader>(request, call, waitOut);
+  return transport.requests.run(call, async (slot) => {
+    const { node, body } = await transport.sendUntilAdmitted<Reader>(request, call, slot);
     let progress: Progress | undefined;
     try {
       for await (const line of readLines(body, call.signal, () => call.until - performance.now())) {

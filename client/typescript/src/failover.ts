@@ -1,23 +1,24 @@
 import { onAbort } from "./abort.js";
 import { aborted, notSent, OutcomeUnknownError, RondoError } from "./errors.js";
-import type { Call } from "./limiter.js";
+import type { Call, Slot } from "./limiter.js";
 import type { Node } from "./nodes.js";
 import { canRetryOnOtherNode, isIdempotent, isNodeFailure, isTooOldToResend, markUncertain, networkError, type Request } from "./request.js";
-import { startTimer } from "./retry.js";
+import { isCallersTimeout, SILENCE_LIMIT_MS, startTimer } from "./retry.js";
 import type { Reply, Transport } from "./transport.js";
 
 /** The longest time that the client waits for one node before it tries the next. */
 const MAX_HEDGE_DELAY_MS = 2000;
+const MIN_PROBE_TIME_MS = 1000;
 
 /** A request to one node. */
 export interface Attempt {
   readonly node: Node;
   readonly controller: AbortController;
   done: boolean;
-  /** It was silent for the hedge delay. */
+  /** It was silent for SILENCE_LIMIT_MS. */
   late: boolean;
-  /** More of the response has arrived since the last check. */
-  receiving: boolean;
+  /** When it started, or a part of its response last arrived. */
+  heard: number;
 }
 
 /**
@@ -30,17 +31,19 @@ export class Failover {
   private readonly failures: RondoError[] = [];
   private readonly hedgeDelay: number;
   private readonly until: number;
+  private lastHedge = 0;
   private timer: ReturnType<typeof setTimeout> | undefined;
   private stopListening: (() => void) | undefined;
 
-  static run(transport: Transport, request: Request, call: Call): Promise<Reply | RondoError> {
-    return new Promise((resolve) => new Failover(transport, request, call, resolve).start(call.signal));
+  static run(transport: Transport, request: Request, call: Call, slot?: Slot): Promise<Reply | RondoError> {
+    return new Promise((resolve) => new Failover(transport, request, call, slot, resolve).start(call.signal));
   }
 
   private constructor(
     private readonly transport: Transport,
     private readonly request: Request,
     call: Call,
+    private readonly slot: Slot | undefined,
     private readonly resolve: (result: Reply | RondoError) => void,
   ) {
     this.untried = transport.rotation.order();
@@ -59,7 +62,8 @@ export class Failover {
   private startNext(): boolean {
     const node = this.untried.shift();
     if (!node || performance.now() >= this.until || isTooOldToResend(this.request)) return false;
-    const attempt = { node, controller: new AbortController(), done: false, late: false, receiving: false };
+    const attempt = { node, controller: new AbortController(), done: false, late: false, heard: performance.now() };
+    this.lastHedge = attempt.heard;
     this.attempts.push(attempt);
     this.resetTimer();
     void this.transport.roundTrip(this.request, attempt, this.until).then((result) => this.onResult(attempt, result));
@@ -68,8 +72,21 @@ export class Failover {
 
   private resetTimer(): void {
     clearTimeout(this.timer);
-    const left = this.until - performance.now();
-    this.timer = startTimer(() => this.onTimer(), Math.max(Math.min(this.hedgeDelay, left), 1));
+    const next = Math.min(this.hedgeAt(), this.until, ...this.running().map((attempt) => this.silentAt(attempt)));
+    this.timer = startTimer(() => this.onTimer(), Math.max(next - performance.now(), 1));
+  }
+
+  private running(): Attempt[] {
+    return this.attempts.filter((attempt) => !attempt.done);
+  }
+
+  /** A large response on a slow network is not silence. */
+  private hedgeAt(): number {
+    return Math.max(this.lastHedge, ...this.running().map((attempt) => attempt.heard)) + this.hedgeDelay;
+  }
+
+  private silentAt(attempt: Attempt): number {
+    return attempt.late ? Infinity : attempt.heard + SILENCE_LIMIT_MS + (this.request.waitMs ?? 0);
   }
 
   private onResult(attempt: Attempt, result: Reply | RondoError): void {
@@ -86,19 +103,19 @@ export class Failover {
   }
 
   private onTimer(): void {
-    if (performance.now() >= this.until) return this.finish();
-    this.resetTimer();
-    const running = this.attempts.filter((attempt) => !attempt.done);
-    if (running.some((attempt) => attempt.receiving)) {
-      // A large response on a slow network is not silence.
-      for (const attempt of running) attempt.receiving = false;
-      return;
-    }
+    const now = performance.now();
+    const running = this.running();
     for (const attempt of running) {
-      if (!attempt.late) this.leaveUnresponsive(attempt.node);
+      if (now < this.silentAt(attempt)) continue;
       attempt.late = true;
+      this.transport.leaveUnresponsive(attempt.node);
+      this.slot?.writeOff(); // only now, so that the next call starts at another node
     }
-    if (!isIdempotent(this.request) || this.startNext()) return;
+    if (now >= this.until) return this.finish();
+    const isDue = now >= this.hedgeAt();
+    if (isDue) this.lastHedge = now;
+    this.resetTimer();
+    if (!isDue || !isIdempotent(this.request) || this.startNext()) return;
 
     // The other nodes typically refuse a write during a change of leader. Another round is then
     // better than giving the rest of the time to the silent node.
@@ -106,25 +123,22 @@ export class Failover {
   }
 
   private updateNodeOrder(node: Node, error: RondoError): void {
-    if (error.status === 0) return this.leaveUnresponsive(node);
+    if (error.status === 0) return this.transport.leaveUnresponsive(node);
+    if (isCallersTimeout(error, this.until)) return;
     // A partitioned node has not heard of new passwords and grants.
     if (isNodeFailure(error) || error.status === 401 || error.status === 403) this.transport.rotation.demote(node);
     if (error.code === "quorum_unavailable" || error.code === "quorum_timeout") this.transport.reconnect(node);
-  }
-
-  private leaveUnresponsive(node: Node): void {
-    this.transport.rotation.demoteUnresponsive(node);
-    this.transport.reconnect(node);
   }
 
   /** Cancels the remaining attempts, and reports the result of the request as a whole. */
   private finish(decisive?: Reply | RondoError): void {
     clearTimeout(this.timer);
     this.stopListening?.();
-    for (const attempt of this.attempts) {
-      if (attempt.done) continue;
+    for (const attempt of this.running()) {
       attempt.done = true;
       attempt.controller.abort();
+      const probeMs = Math.max(attempt.heard + SILENCE_LIMIT_MS - performance.now(), MIN_PROBE_TIME_MS);
+      if (!attempt.late) void this.transport.probe(attempt.node, probeMs);
       this.failures.push(networkError(this.request, attempt.node.url, new Error("timed out")));
     }
 

@@ -1,6 +1,6 @@
 import type { WireEntry } from "./entry.js";
 import { asResult, OutcomeUnknownError, RondoError } from "./errors.js";
-import type { Call, WaitOutOverload } from "./limiter.js";
+import type { Call, Slot } from "./limiter.js";
 import { isRevision, isTooOldToResend, markUncertain, type Request } from "./request.js";
 import { MAX_TRIES, waitBriefly } from "./retry.js";
 import { type Reply, type Transport, USUAL_NODE_TIMEOUT_MS } from "./transport.js";
@@ -80,9 +80,9 @@ export class IdempotentWrite {
 
   /**
    * Sends the write until it gets a definite response. It fails at once if no node is reachable. Renewals and
-   * releases of locks omit `waitOut`, and treat overload like any temporary error.
+   * releases of locks omit `slot`, and treat overload like any temporary error.
    */
-  async send<Body>(request: Request, call: Call, waitOut?: WaitOutOverload): Promise<Reply<Body>> {
+  async send<Body>(request: Request, call: Call, slot?: Slot): Promise<Reply<Body>> {
     let corrections = 0;
     for (let tries = 1; ; tries++) {
       if (!this.uncertain) {
@@ -95,7 +95,7 @@ export class IdempotentWrite {
       // A silent node must not use up the time for further rounds.
       const now = performance.now();
       const until = Math.min(call.until, now + Math.max((call.until - now) / 2, USUAL_NODE_TIMEOUT_MS));
-      const result = await this.transport.sendRound<Body>(keyed, { until, signal: call.signal }).catch(asResult);
+      const result = await this.transport.sendRound<Body>(keyed, { until, signal: call.signal }, slot).catch(asResult);
       if (!(result instanceof RondoError)) return result;
 
       const error = this.uncertain ? markUncertain(result, request.conditions) : result;
@@ -109,10 +109,10 @@ export class IdempotentWrite {
         }
       }
       if (error instanceof OutcomeUnknownError) this.uncertain = true;
-      if (waitOut && error.code === "overloaded") {
+      if (slot && error.code === "overloaded") {
         tries--; // only the deadline limits these rounds
         error.circumstances.roundMs = performance.now() - now;
-        if (!(await waitOut(error, call))) throw error;
+        if (!(await slot.waitOut(error, call))) throw error;
       } else {
         if (!error.temporary || error.code === "unreachable" || tries >= MAX_TRIES) throw error;
         if (!(await waitBriefly(tries, error, call))) throw error;
@@ -125,10 +125,10 @@ export class IdempotentWrite {
 /** Sends a write with an idempotency key, so that it can be retried and is still applied at most once. */
 export function sendOnce<Body>(transport: Transport, request: Request, call: Call): Promise<Reply<Body>> {
   // The slot comes first, so that the idempotency key does not age in the queue.
-  return transport.requests.run(call, async (waitOut) => {
+  return transport.requests.run(call, async (slot) => {
     const sender = transport.senders.acquire();
     try {
-      return await new IdempotentWrite(transport, sender).send<Body>(request, call, waitOut);
+      return await new IdempotentWrite(transport, sender).send<Body>(request, call, slot);
     } finally {
       transport.senders.release(sender);
     }

@@ -3,7 +3,7 @@
 import { onAbort } from "./abort.js";
 import { aborted, notSent, RondoError, withCallerStack } from "./errors.js";
 import { isNodeFailure, type Request } from "./request.js";
-import { reserveOf, startTimer, waitAfterOverload } from "./retry.js";
+import { reserveOf, SILENCE_LIMIT_MS, startTimer, waitAfterOverload } from "./retry.js";
 
 export const DEFAULT_TIMEOUT_MS = 15_000;
 
@@ -22,8 +22,16 @@ export interface Call {
   readonly lastRoundMs?: number;
 }
 
-/** Lends a request's slot to other calls during waitAfterOverload, and reports whether it is back in time. */
-export type WaitOutOverload = (refusal: RondoError, call: Call) => Promise<boolean>;
+/** The permission to have one request in flight. */
+export interface Slot {
+  /** Lends it to other calls during waitAfterOverload, and reports whether it is back in time. */
+  waitOut(refusal: RondoError, call: Call): Promise<boolean>;
+  /**
+   * Passes it on while its request keeps waiting for a silent node. That takes credit, which only prompt
+   * responses earn: if all nodes or the network are slow, more requests would make it worse.
+   */
+  writeOff(): void;
+}
 
 /** Restarts the default time limit, which is there to end calls that get nowhere. */
 export function noteProgress(call: Call, at = performance.now(), leftMs = DEFAULT_TIMEOUT_MS): void {
@@ -33,6 +41,9 @@ export function noteProgress(call: Call, at = performance.now(), leftMs = DEFAUL
 // A larger body is an upload. Uploads share this much for each slot: by default 10 MiB, a little less than
 // a node accepts from one user. It would receive more only to refuse it.
 const BYTES_PER_SLOT = 160 << 10;
+// Credit is counted in multiples of the whole limit; see Slot.writeOff.
+const MAX_CREDIT = 3;
+const FIRST_UPLOAD_CREDIT = 0.001; // enough for one, because the network may be slow
 
 /** Returns how much of a body counts toward the limit on uploads. */
 function uploadBytes(body: Request["body"] = ""): number {
@@ -45,6 +56,7 @@ type Waiter = { bytes: number; grant: () => void };
 
 /** Limits the requests in flight, and the bytes of the uploads among them. */
 export class Limiter {
+  readonly #slots: number;
   #free: number;
   /** When a node last served a request. */
   #lastServed = -Infinity;
@@ -60,8 +72,11 @@ export class Limiter {
   readonly #maxBytes: number;
   #bytes = 0; // of the uploads in flight
   #wasUpload = false; // the last waiter that got a slot
+  // Small requests cannot earn credit for uploads, because they are fast on a slow network too.
+  readonly #credit = { small: 1, upload: FIRST_UPLOAD_CREDIT };
 
   constructor(slots: number) {
+    this.#slots = slots;
     this.#free = slots;
     this.#maxBytes = Math.max(slots * BYTES_PER_SLOT, 10 << 20);
   }
@@ -71,7 +86,7 @@ export class Limiter {
   }
 
   /** Waits for a slot while the call has enough time, and holds it while `send` runs. */
-  async run<T>(call: Call, send: (waitOut: WaitOutOverload) => Promise<T>, body?: Request["body"]): Promise<T> {
+  async run<T>(call: Call, send: (slot: Slot) => Promise<T>, body?: Request["body"]): Promise<T> {
     if (call.signal?.aborted) throw aborted(call.signal);
     const bytes = uploadBytes(body);
     if (bytes > 0 || this.isFull) {
@@ -82,10 +97,27 @@ export class Limiter {
     }
     call.started ??= performance.now();
 
-    let isHeld = true;
-    const waitOut: WaitOutOverload = async ({ circumstances }, { until, signal }) => {
-      isHeld = false;
-      this.#passOn(bytes, false);
+    const kind = bytes > 0 ? "upload" : "small";
+    const share = Math.min(Math.max(1 / this.#slots, bytes / this.#maxBytes), 1);
+    let state: "held" | "written off" | "released" = "held";
+    let granted = performance.now();
+    const release = (wasServed: boolean) => {
+      if (state === "released") return;
+      this.#recordEnd(bytes, wasServed);
+      // An upload must show that the network can carry the whole limit within SILENCE_LIMIT_MS.
+      const promptMs = SILENCE_LIMIT_MS * (bytes > 0 ? Math.min(this.#bytes / this.#maxBytes, 1) : 1);
+      if (wasServed && performance.now() - granted < promptMs) this.#credit[kind] = Math.min(this.#credit[kind] + share, MAX_CREDIT);
+      if (state !== "written off") this.#passOn(bytes);
+      state = "released";
+    };
+    const writeOff = () => {
+      if (state !== "held" || this.#credit[kind] <= 0) return;
+      state = "written off";
+      this.#credit[kind] -= share;
+      this.#passOn(bytes);
+    };
+    const waitOut: Slot["waitOut"] = async ({ circumstances }, { until, signal }) => {
+      release(false);
       // It queues like a new call, so that it starves none, but its deadline is not extended.
       const retry = { until, signal, lastRoundMs: circumstances.roundMs };
       if (!(await waitAfterOverload(retry, circumstances.retryAfterMs))) return false;
@@ -96,19 +128,20 @@ export class Limiter {
         circumstances.roundMs! += performance.now() - queued; // so that an update or a transaction gives up too
         return false;
       }
-      isHeld = true;
-      call.started = performance.now(); // the wait is not part of the next round
+      state = "held";
+      granted = performance.now();
+      call.started = granted; // the wait is not part of the next round
       return true;
     };
     let wasServed = true;
     try {
-      return await send(waitOut);
+      return await send({ waitOut, writeOff });
     } catch (error) {
       wasServed = error instanceof RondoError && !isNodeFailure(error);
       if (!(error instanceof RondoError)) throw error;
       throw withCallerStack(error);
     } finally {
-      if (isHeld) this.#passOn(bytes, wasServed);
+      release(wasServed);
     }
   }
 
@@ -150,12 +183,16 @@ export class Limiter {
     });
   }
 
-  /** Gives a slot and its bytes to the next waiters, or frees them. */
-  #passOn(bytes: number, wasServed: boolean): void {
+  /** Notes whether the queues have moved with the end of a request. */
+  #recordEnd(bytes: number, wasServed: boolean): void {
     if (wasServed) this.#lastServed = performance.now();
     if (bytes > 0) this.#hasUploadFailed = !wasServed;
     const movesUploads = bytes > 0 || (!this.#hasUploadFailed && this.#nextUploadIfItFits());
     if (wasServed && movesUploads) this.#lastUploadServed = this.#lastServed;
+  }
+
+  /** Gives a slot and its bytes to the next waiters, or frees them. */
+  #passOn(bytes: number): void {
     this.#free++;
     this.#bytes -= bytes;
     this.#grant();

@@ -4,7 +4,7 @@ import { onAbort } from "./abort.js";
 import type { WireEntry } from "./entry.js";
 import { aborted, asResult, invalidArgument, LockHeldError, LockLostError, RondoError } from "./errors.js";
 import { IdempotentWrite, isIdempotencyKeyRejected, type Sender } from "./idempotency.js";
-import type { Call, WaitOutOverload } from "./limiter.js";
+import type { Call, Slot } from "./limiter.js";
 import { queryOf } from "./options.js";
 import { markUncertain, type Request } from "./request.js";
 import { MAX_BACKOFF_MS, sleep, waitBriefly, waitToRetry } from "./retry.js";
@@ -199,11 +199,11 @@ export class Lock {
   #create(signal: AbortSignal | undefined): Promise<void> {
     const call = this.#transport.newCall(signal);
     return new Promise((resolve, reject) => {
-      const send = (waitOut: WaitOutOverload) => {
+      const send = (slot: Slot) => {
         if (signal?.aborted) throw aborted(signal); // just after the call got its slot
         const stopListening = onAbort(signal, () => reject(markUncertain(aborted(signal!))));
-        const waitUnlessAborted: WaitOutOverload = (refusal, { until }) => waitOut(refusal, { until, signal });
-        return this.#send(this.#creation, { until: call.until }, waitUnlessAborted).finally(stopListening);
+        const waitOut: Slot["waitOut"] = (refusal, { until }) => slot.waitOut(refusal, { until, signal });
+        return this.#send(this.#creation, { until: call.until }, { ...slot, waitOut }).finally(stopListening);
       };
       this.#creating = this.#transport.requests.run(call, send).then(resolve, reject);
     });
@@ -303,11 +303,11 @@ export class Lock {
   }
 
   /** Makes one attempt at a write. */
-  async #send(write: LockWrite, call: Call, waitOut?: WaitOutOverload): Promise<undefined> {
+  async #send(write: LockWrite, call: Call, slot?: Slot): Promise<undefined> {
     const until = Math.min(performance.now() + this.#attemptTimeout, call.until);
     this.#latest = write;
     write.until = until;
-    const { body } = await write.state.send<WireEntry>(write.request, { until, signal: call.signal }, waitOut);
+    const { body } = await write.state.send<WireEntry>(write.request, { until, signal: call.signal }, slot);
     write.state.uncertain = false;
     this.#revision = body.context;
     this.#lastWrite = write.state.issued;

@@ -12,6 +12,8 @@ export class Node {
   clockOffset = 0;
   /** The end of its penalty, in the time of performance.now(). */
   silentUntil = 0;
+  /** See Transport.probe. */
+  isProbed = false;
 
   constructor(address: string, defaultScheme: string) {
     const url = parseAddress(address.trim(), defaultScheme);

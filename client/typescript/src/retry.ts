@@ -10,6 +10,8 @@ export const MAX_BACKOFF_MS = 1000;
 /** Takes the place of a missing Retry-After, as in the results of a batch. */
 const MIN_OVERLOAD_DELAY_MS = 1000;
 const MAX_RESERVE_MS = 2000;
+/** A node is judged by this fixed duration, never by the time that a caller happens to have. */
+export const SILENCE_LIMIT_MS = 2000;
 
 /**
  * Sleeps before the next attempt, with jitter so that conflicting clients spread out. Returns false if
@@ -47,6 +49,14 @@ export async function waitAfterOverload(call: Call, retryAfterMs = 0): Promise<b
  */
 export function reserveOf({ until, lastRoundMs = 0 }: Call): number {
   return Math.max(Math.min((until - performance.now()) / 4, MAX_RESERVE_MS), lastRoundMs);
+}
+
+/**
+ * Reports whether an error that has just arrived says only that the caller's time is over. A node that has
+ * had enough time was silent first.
+ */
+export function isCallersTimeout({ status, code }: { status: number; code?: string }, until: number): boolean {
+  return (status === 504 || code === "contention") && until - performance.now() <= MAX_RESERVE_MS;
 }
 
 /** Returns false if the signal is aborted first. */

@@ -4,11 +4,12 @@ import { aborted, asResult, errorOf, invalidArgument, RondoError } from "./error
 import { type Attempt, Failover } from "./failover.js";
 import { fetchTrusting } from "./https.js";
 import { Senders } from "./idempotency.js";
-import { type Call, DEFAULT_TIMEOUT_MS, Limiter, type WaitOutOverload } from "./limiter.js";
+import { type Call, DEFAULT_TIMEOUT_MS, Limiter, type Slot } from "./limiter.js";
 import type { Streak } from "./lock.js";
 import { Node, Rotation } from "./nodes.js";
 import { checkOptions, type Config, SUPPORTED } from "./options.js";
 import { IS_NODE, isDeadlineRefusal, isOverloadRefusal, networkError, parseProblem, type Request, responseError } from "./request.js";
+import { startTimer } from "./retry.js";
 import { VERSION } from "./version.js";
 
 /** The default of a node that is not configured otherwise. */
@@ -91,30 +92,30 @@ export class Transport {
 
   /** Waits for a slot, and sends a request. */
   send<Body>(request: Request, call: Call): Promise<Reply<Body>> {
-    return this.requests.run(call, (waitOut) => this.sendUntilAdmitted<Body>(request, call, waitOut), request.body);
+    return this.requests.run(call, (slot) => this.sendUntilAdmitted<Body>(request, call, slot), request.body);
   }
 
   /** Repeats a round through the nodes while they refuse it as overloaded, until the deadline. */
-  async sendUntilAdmitted<Body>(request: Request, call: Call, waitOut: WaitOutOverload): Promise<Reply<Body>> {
+  async sendUntilAdmitted<Body>(request: Request, call: Call, slot: Slot): Promise<Reply<Body>> {
     for (;;) {
       const began = performance.now();
-      const result = await this.sendRound<Body>(request, call).catch(asResult);
+      const result = await this.sendRound<Body>(request, call, slot).catch(asResult);
       if (!(result instanceof RondoError)) return result;
       if (!isOverloadRefusal(result)) throw result;
       result.circumstances.roundMs = performance.now() - began;
       if (call.isUpdate && !request.readOnly) throw result;
-      if (!(await waitOut(result, call))) {
+      if (!(await slot.waitOut(result, call))) {
         throw call.signal?.aborted ? aborted(call.signal) : result;
       }
     }
   }
 
   /** Makes one round through the nodes. The caller has a slot, or needs none. */
-  async sendRound<Body>(request: Request, call: Call): Promise<Reply<Body>> {
-    let result = await Failover.run(this, request, call);
+  async sendRound<Body>(request: Request, call: Call, slot?: Slot): Promise<Reply<Body>> {
+    let result = await Failover.run(this, request, call, slot);
     if (isDeadlineRefusal(result)) {
       // A corrected deadline might fail again, because the nodes behind one address can disagree.
-      result = await Failover.run(this, { ...request, omitDeadline: true }, call);
+      result = await Failover.run(this, { ...request, omitDeadline: true }, call, slot);
     }
     if (result instanceof RondoError) throw result;
     return result as Reply<Body>;
@@ -127,7 +128,6 @@ export class Transport {
     // The ticket keeps the browser's own resend from being applied. Without a time limit in it, the URL
     // stays the same, and needs no further preflight.
     const reply = await this.#exchange({ method: "GET", target: "/v1/ticket?", readOnly: true }, attempt, Infinity);
-    attempt.receiving = false;
     if (reply instanceof RondoError) {
       if (reply.code === "not_found") return this.#exchange(request, attempt, until); // a node that awaits its upgrade
       const code = reply.status === 0 ? "unreachable" : reply.code;
@@ -201,6 +201,27 @@ export class Transport {
   }
 
   /**
+   * Finds out whether the node of an abandoned attempt is silent. Otherwise, callers that never wait long
+   * would stay at a frozen node. The promise is never rejected.
+   */
+  async probe(node: Node, limitMs: number): Promise<void> {
+    if (node.isProbed) return;
+    node.isProbed = true;
+    const attempt = { node, controller: new AbortController(), done: false, late: false, heard: 0 };
+    const timer = startTimer(() => attempt.controller.abort(), limitMs);
+    await this.#exchange({ method: "GET", target: "/livez?", readOnly: true }, attempt, performance.now() + limitMs);
+    clearTimeout(timer);
+    node.isProbed = false;
+    // The next request finds any other failure without delay.
+    if (attempt.controller.signal.aborted) this.leaveUnresponsive(node);
+  }
+
+  leaveUnresponsive(node: Node): void {
+    this.rotation.demoteUnresponsive(node);
+    this.reconnect(node);
+  }
+
+  /**
    * Leaves a failing node behind a load balancer, which may choose another only for a new connection.
    * fetch cannot close idle connections, so the next requests close theirs. Browsers do not allow that.
    */
@@ -232,7 +253,7 @@ async function readText(response: Response, attempt: Attempt): Promise<string> {
   const reader = response.body.getReader();
   const chunks: Uint8Array[] = [];
   for (let read = await reader.read(); !read.done; read = await reader.read()) {
-    attempt.receiving = true;
+    attempt.heard = performance.now();
     chunks.push(read.value);
   }
   if (chunks.length === 1) return utf8.decode(chunks[0]);

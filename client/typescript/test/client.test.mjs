@@ -108,6 +108,73 @@ virtual("an unsafe write waits for one node until the time limit", async () => {
   assert.equal(performance.now(), 15_000);
 });
 
+// Starts a call at each interval for 6 s, and returns the longest time in which none succeeds.
+async function longestOutage(call, intervalMs) {
+  const successes = [performance.now()];
+  const calls = [];
+  for (let at = 0; at < 6000; at += intervalMs) {
+    calls.push(call().then(() => successes.push(performance.now()), (error) => assert.equal(error.outcome, "unknown")));
+    await sleep(intervalMs);
+  }
+  successes.push(performance.now());
+  await Promise.all(calls);
+  return Math.max(...successes.slice(1).map((at, i) => at - successes[i]));
+}
+
+for (const [name, size, intervalMs, config] of [
+  ["writes", 1, 20, {}],
+  ["uploads", 4 << 20, 500, {}],
+  ["writes with a short timeout", 1, 100, { timeoutMs: 100 }],
+]) {
+  virtual(`a frozen node does not stop ${name}`, async () => {
+    let writes = 0;
+    const fetch = async (url, init) => {
+      if (init.method === "PUT") writes++;
+      return new URL(url).hostname === "a" ? silent(init) : ok();
+    };
+    const db = new Client("a,b", { ...config, fetch });
+    const value = new Uint8Array(size);
+    assert.ok((await longestOutage(() => db.put("b", "k", value), intervalMs)) <= 3000);
+    assert.equal(writes, 6000 / intervalMs);
+  });
+}
+
+virtual("a frozen node behind a load balancer does not stop writes", async () => {
+  let requests = 0;
+  const { db } = scripted([(init) => (++requests % 3 === 0 ? silent(init) : ok())], "balancer", { maxInFlight: 4 });
+  assert.ok((await longestOutage(() => db.put("b", "k", 1), 100)) <= 3000);
+});
+
+virtual("a slow cluster gets no flood of requests", async () => {
+  const { db, requests } = scripted([() => sleep(10_000).then(ok)], "a", { maxInFlight: 1 });
+  await Promise.all([1, 2, 3, 4].map((value) => db.put("b", "k", value)));
+  assert.deepEqual(requests.map(({ at }) => at), [0, 2000, 12_000, 22_000]);
+});
+
+virtual("only fast uploads earn credit", async () => {
+  for (const [latencyMs, writtenOff] of [[10, 10], [1000, 1]]) {
+    const { db, requests } = scripted([...Array(20).fill(() => sleep(latencyMs).then(ok)), silent], "a");
+    const upload = () => db.put("b", "k", new Uint8Array(1 << 20));
+    for (let i = 0; i < 20; i++) await upload();
+    const stuck = Array.from({ length: 30 }, () => assert.rejects(upload()));
+    await sleep(3000);
+    assert.equal(requests.length, 20 + 10 + writtenOff);
+    await Promise.all(stuck);
+  }
+});
+
+virtual("a caller's lack of time is not held against a node", async () => {
+  const timedOut = { status: 504, outcome: "unknown" };
+  const busy = json({ code: "contention", outcome: "unknown" }, 503);
+  const responses = [silent, json(timedOut, 504), busy, json({ results: [timedOut] }), ok];
+  const { db, hosts } = scripted(responses, "a,b,c,d,e", { timeoutMs: 100 });
+  for (let i = 0; i < 3; i++) await assert.rejects(db.put("b", "k", 1), OutcomeUnknownError);
+  await db.batch("b", [{ delete: "k" }]);
+  await sleep(5000);
+  await db.put("b", "k", 1);
+  assert.equal(hosts(), "aaaaa");
+});
+
 virtual("an idempotent write leaves a silent node for another round", async () => {
   const { db, requests } = scripted([silent, unavailable, unavailable, ok]);
   await db.put("b", "k", 1, { once: true });

@@ -41,6 +41,8 @@ func retryScenarios() scenarios {
 		"broken watch":             (*scenario).brokenWatch,
 		"silent node, safe":        (*scenario).silenceOnSafeRequest,
 		"silent node, unsafe":      (*scenario).silenceOnUnsafeWrite,
+		"silent node, slots":       func(s *scenario) { s.silenceOnAllSlots(client.DefaultMaxInFlight, 1) },
+		"silent node, bytes":       func(s *scenario) { s.silenceOnAllSlots(1, 6<<20) },
 		"contended lock":           (*scenario).contendedLock,
 	}
 	for name, loss := range map[string]fault{
@@ -345,6 +347,25 @@ func (s *scenario) silenceOnUnsafeWrite() {
 	assert.LessOrEqual(s, attempts, 1)
 	if attempts > 0 { // on a busy machine, the time can be up before anything is sent
 		assert.Equal(s, api.Unknown, failure.Outcome)
+	}
+}
+
+// silenceOnAllSlots holds back as many writes as the client allows in flight, until one more arrives.
+func (s *scenario) silenceOnAllSlots(limit, size int) {
+	thawed := make(chan struct{})
+	frozen := func(x *exchange) {
+		select {
+		case <-thawed:
+			pass(x)
+		case <-x.request.Context().Done():
+			disconnect(x)
+		}
+	}
+	p := s.openProxied()
+	p.writes.next(append(slices.Repeat([]fault{frozen}, limit), after(func() { close(thawed) }))...)
+	s.do(Command{Op: "upload", Bucket: siblings, Key: []byte(s.key), Value: make([]byte, size), Calls: limit + 1})
+	for i := range limit + 1 {
+		assert.Len(s, s.read(siblings, fmt.Sprint(s.key, "/", i)).Values, 1, "the versions of write %d", i)
 	}
 }
 
