@@ -150,7 +150,7 @@ func TestFailoverRule(t *testing.T) {
 		"read, 500":                {get, respond(500, ""), true, "", 0},
 		"read, draining":           {get, draining, false, "", 0},
 		"write, silence":           {put, hang, false, api.Unknown, deadline},
-		"write, slow":              {put, after(2*time.Second, success), false, "", 2 * time.Second},
+		"write, slow":              {put, after(2500*time.Millisecond, success), false, "", 2500 * time.Millisecond},
 		"write, no connection":     {put, nil, true, "", deadline / 3},
 		"write, not applied":       {put, respond(503, problemNotApplied), true, "", 0},
 		"write, unknown":           {put, respond(504, problemUnknown), false, api.Unknown, 0},
