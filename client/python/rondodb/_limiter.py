@@ -50,7 +50,7 @@ class Limiter:
 
     def __init__(self, runtime: Runtime, slots: int, watchdog: Watchdog | None = None) -> None:
         self._runtime = runtime
-        self._watchdog = None if runtime.loop() else watchdog  # only without a timer of its own
+        self._watchdog = watchdog
         self._slots = slots
         self._mutex = threading.Lock()  # guards the fields below, and is never held during a wait
         self._free = slots
@@ -136,9 +136,10 @@ class Limiter:
             if granted not in queue:
                 return Slot(self, size)  # it has not waited, so it needs no reserve
         try:
+            if self._watchdog:
+                self._watchdog.start_timer()
             while True:
-                pause = self._watchdog.check() if self._watchdog else math.inf
-                has_slot = await granted.wait(min(call.deadline - reserve - time.monotonic(), pause))
+                has_slot = await granted.wait(call.deadline - reserve - time.monotonic())
                 if size:
                     call.note_progress(self._last_upload_served, left)
                 elif not call.has_started:

@@ -1,5 +1,6 @@
 """Notices attempts whose node has become silent."""
 
+import threading
 import time
 from collections.abc import Callable
 
@@ -12,21 +13,22 @@ SILENCE_LIMIT = 2.0  # seconds without a byte of the response
 class Watchdog:
     """Calls functions that are overdue. It is safe for concurrent use.
 
-    In an event loop, it has a timer. A blocked thread has none, so those that would suffer from its
-    silent node must call check: before they choose a node, and while they wait for a slot.
+    Without an event loop, a timer takes a thread, which a program with only one should not get. So
+    callers check before they choose a node, and the timer is off until one has to wait for a slot.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._loop = runtime.loop()
         self._due: dict[Callable[[], None], float] = {}
-        self._has_timer = False
+        self._needs_timer = self._loop is not None
+        self._timer = threading.Lock()  # is held while one is pending
 
     def start(self, on_silence: Callable[[], None], long_poll: float = 0) -> None:
         """Start or restart the wait."""
         self.stop(on_silence)
         self._due[on_silence] = time.monotonic() + SILENCE_LIMIT + long_poll
-        if not self._has_timer:
-            self._run_timer()
+        if self._needs_timer:
+            self.start_timer()
 
     def stop(self, on_silence: Callable[[], None]) -> None:
         """End the wait, and call the function if it is overdue."""
@@ -45,7 +47,21 @@ class Watchdog:
                 pause = min(pause, due - now)
         return pause
 
-    def _run_timer(self) -> None:
-        self._has_timer = bool(self._due)
-        if self._loop and self._due:
-            self._loop.call_later(self.check(), self._run_timer)
+    def start_timer(self) -> None:
+        """Check in the background from now on."""
+        self._needs_timer = True
+        if not self._due or not self._timer.acquire(blocking=False):
+            return
+        if self._loop:
+            self._loop.call_later(self.check(), self._on_timer)
+            return
+        thread = threading.Timer(self.check(), self._on_timer)
+        thread.daemon = True
+        try:
+            thread.start()
+        except RuntimeError:  # there is no thread for it; the next attempt asks again
+            self._timer.release()
+
+    def _on_timer(self) -> None:
+        self._timer.release()
+        self.start_timer()
