@@ -16,8 +16,8 @@ const bytesPerSlot = 160 << 10
 
 // Credit is counted in multiples of the whole limit; see slot.writeOff.
 const (
-	maxCredit         = 3
-	firstUploadCredit = 0.001 // enough for one, because the network may be slow
+	maxCredit   = 3
+	firstCredit = 0.001 // enough for one request: the network or the client may be slow
 )
 
 // uploadBytes returns how much of a body counts toward the limit on uploads.
@@ -42,7 +42,7 @@ func newLimiters(slots int) *limiters {
 
 func newLimiter(slots int) limiter {
 	maxBytes := bytesPerSlot * float64(max(slots, DefaultMaxInFlight))
-	return limiter{slots: slots, free: slots, maxBytes: maxBytes, smallCredit: 1, uploadCredit: firstUploadCredit}
+	return limiter{slots: slots, free: slots, maxBytes: maxBytes, smallCredit: firstCredit, uploadCredit: firstCredit}
 }
 
 // limiter limits the requests in flight, and the bytes of the uploads among them. It is safe for concurrent use.

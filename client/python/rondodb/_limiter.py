@@ -17,7 +17,7 @@ _MAX_RESERVE = 2.0
 _BYTES_PER_SLOT = 160 << 10
 # Credit is counted in multiples of the whole limit; see Limiter.write_off.
 _MAX_CREDIT = 3
-_FIRST_UPLOAD_CREDIT = 0.001  # enough for one, because the network may be slow
+_FIRST_CREDIT = 0.001  # enough for one request: the network or the client may be slow
 
 
 @dataclass
@@ -69,7 +69,7 @@ class Limiter:
         self._bytes = 0  # of the uploads in flight
         self._was_upload = False  # the last waiter that got a slot
         # Small requests cannot earn credit for uploads (True): they are fast on a slow network too.
-        self._credit = {False: 1.0, True: _FIRST_UPLOAD_CREDIT}
+        self._credit = {False: _FIRST_CREDIT, True: _FIRST_CREDIT}
 
     def try_acquire(self) -> "Slot | None":
         with self._mutex:

@@ -43,7 +43,7 @@ export function noteProgress(call: Call, at = performance.now(), leftMs = DEFAUL
 const BYTES_PER_SLOT = 160 << 10;
 // Credit is counted in multiples of the whole limit; see Slot.writeOff.
 const MAX_CREDIT = 3;
-const FIRST_UPLOAD_CREDIT = 0.001; // enough for one, because the network may be slow
+const FIRST_CREDIT = 0.001; // enough for one request: the network or the client may be slow
 
 /** Returns how much of a body counts toward the limit on uploads. */
 function uploadBytes(body: Request["body"] = ""): number {
@@ -73,7 +73,7 @@ export class Limiter {
   #bytes = 0; // of the uploads in flight
   #wasUpload = false; // the last waiter that got a slot
   // Small requests cannot earn credit for uploads, because they are fast on a slow network too.
-  readonly #credit = { small: 1, upload: FIRST_UPLOAD_CREDIT };
+  readonly #credit = { small: FIRST_CREDIT, upload: FIRST_CREDIT };
 
   constructor(slots: number) {
     this.#slots = slots;
