@@ -118,6 +118,7 @@ func (c *Client) send(ctx context.Context, callerDone <-chan struct{}, r Request
 	defer f.release()
 	if r.slot != nil {
 		r.slot.sent = time.Now()
+		r.slot.bodySize = len(r.Body)
 	}
 	hadTime := ctx.Err() == nil
 	decisive := f.run(ctx, callerDone)
@@ -253,7 +254,7 @@ func (f *failover) updateNodeOrder(ctx context.Context, a *attempt) {
 	if !a.late {
 		rotation.markResponsive(a.node)
 	}
-	if a.err != nil && isCallersTimeout(ctx, &a.err.Problem) {
+	if a.err != nil && isCallersTimeout(ctx, &a.err.Problem) && rotation.excusesTimeout(a.node) {
 		return
 	}
 	isOpenStream := a.err == nil && f.request.Each != nil // a watch always closes its connection

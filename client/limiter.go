@@ -17,7 +17,11 @@ const bytesPerSlot = 160 << 10
 // Credit is counted in multiples of the whole limit; see slot.writeOff.
 const (
 	maxCredit   = 3
-	firstCredit = 0.001 // enough for one request: the network or the client may be slow
+	firstCredit = 0.001 // for one small request; one more upload could overload the network
+
+	// maxSmallBody is the largest body that spends the credit of small requests. Even with all of that
+	// spent, such bodies stay within the limit on bytes.
+	maxSmallBody = bytesPerSlot / (1 + maxCredit)
 )
 
 // uploadBytes returns how much of a body counts toward the limit on uploads.
@@ -42,7 +46,7 @@ func newLimiters(slots int) *limiters {
 
 func newLimiter(slots int) limiter {
 	maxBytes := bytesPerSlot * float64(max(slots, DefaultMaxInFlight))
-	return limiter{slots: slots, free: slots, maxBytes: maxBytes, smallCredit: firstCredit, uploadCredit: firstCredit}
+	return limiter{slots: slots, free: slots, maxBytes: maxBytes, smallCredit: firstCredit}
 }
 
 // limiter limits the requests in flight, and the bytes of the uploads among them. It is safe for concurrent use.
@@ -202,21 +206,23 @@ func (l *limiter) recordEndLocked(bytes int, wasServed bool) {
 }
 
 // creditLocked returns the credit for a kind of request, and the share of the limit that this one takes.
-func (l *limiter) creditLocked(bytes int) (credit *float64, share float64) {
-	share = min(max(1/float64(l.slots), float64(bytes)/l.maxBytes), 1)
-	if bytes > 0 {
+func (l *limiter) creditLocked(bodySize int) (credit *float64, share float64) {
+	share = min(max(1/float64(l.slots), float64(bodySize)/l.maxBytes), 1)
+	if bodySize > maxSmallBody {
 		return &l.uploadCredit, share
 	}
 	return &l.smallCredit, share
 }
 
-// promptTimeLocked returns how soon a request must be served to earn credit. An upload must show that the
+// promptTimeLocked returns how soon a request must be served to earn credit. A large body must show that the
 // network can carry the whole limit within silenceLimit.
-func (l *limiter) promptTimeLocked(bytes int) time.Duration {
-	if bytes == 0 {
+func (l *limiter) promptTimeLocked(bodySize int) time.Duration {
+	if bodySize <= maxSmallBody {
 		return silenceLimit
 	}
-	return time.Duration(float64(silenceLimit) * min(float64(l.bytes)/l.maxBytes, 1))
+	// Requests share the network equally, so a larger upload has sent no more than this one meanwhile.
+	carried := max(bodySize, min(l.bytes, bodySize*(l.slots-l.free)))
+	return time.Duration(float64(silenceLimit) * min(float64(carried)/l.maxBytes, 1))
 }
 
 // passOnLocked gives a slot and its bytes to the next waiters, or frees them.
@@ -273,6 +279,7 @@ type slot struct {
 	bytes        int // see uploadBytes
 	isReleased   bool
 	sent         time.Time // when its latest round began
+	bodySize     int       // in that round
 	isWrittenOff bool      // it no longer counts toward the limit
 
 	// caller is set if the request outlives its caller's context. The wait after overload does not.
@@ -292,8 +299,8 @@ func (s *slot) release(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.recordEndLocked(s.bytes, wasServed)
-	if wasServed && time.Since(s.sent) < l.promptTimeLocked(s.bytes) {
-		credit, share := l.creditLocked(s.bytes)
+	if wasServed && time.Since(s.sent) < l.promptTimeLocked(s.bodySize) {
+		credit, share := l.creditLocked(s.bodySize)
 		*credit = min(*credit+share, maxCredit)
 	}
 	if !s.isWrittenOff {
@@ -311,7 +318,7 @@ func (s *slot) writeOff() {
 	l := s.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if credit, share := l.creditLocked(s.bytes); *credit > 0 {
+	if credit, share := l.creditLocked(s.bodySize); *credit > 0 {
 		*credit -= share
 		s.isWrittenOff = true
 		l.passOnLocked(s.bytes)

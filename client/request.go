@@ -147,7 +147,8 @@ func (c *Client) sendRound(ctx context.Context, limit time.Duration, r Request, 
 
 	// A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
 	isNodesFault := func(result api.Result) bool {
-		return isServerError(result) && !isCallersTimeout(limited, &result.Problem)
+		isExcused := isCallersTimeout(limited, &result.Problem) && c.rotation.excusesTimeout(a.node)
+		return isServerError(result) && !isExcused
 	}
 	if batch, ok := out.(*api.Results); ok && slices.ContainsFunc(batch.Results, isNodesFault) {
 		c.rotation.demote(a.node)

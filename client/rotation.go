@@ -17,10 +17,11 @@ type nodeRotation struct {
 	mu          sync.Mutex
 	first       int         // where requests start
 	silentUntil []time.Time // by node: the end of its unresponsivePenalty
+	timedOutAt  []time.Time // by node: see excusesTimeout
 }
 
 func newNodeRotation(nodes, first int) *nodeRotation {
-	return &nodeRotation{first: first, silentUntil: make([]time.Time, nodes)}
+	return &nodeRotation{first: first, silentUntil: make([]time.Time, nodes), timedOutAt: make([]time.Time, nodes)}
 }
 
 // order returns all nodes, in the order in which to try them.
@@ -67,6 +68,17 @@ func (r *nodeRotation) demoteUnresponsive(node int) {
 	r.silentUntil[node] = time.Now().Add(unresponsivePenalty)
 	r.mu.Unlock()
 	r.demote(node)
+}
+
+// excusesTimeout reports whether a caller's timeout leaves the client at a node. It does so for silenceLimit in each
+// unresponsivePenalty, or callers with short timeouts would never leave a node whose disk has stalled.
+func (r *nodeRotation) excusesTimeout(node int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.timedOutAt[node]) > unresponsivePenalty {
+		r.timedOutAt[node] = time.Now()
+	}
+	return time.Since(r.timedOutAt[node]) < silenceLimit
 }
 
 // markResponsive ends a node's unresponsivePenalty.

@@ -83,6 +83,7 @@ func TestFrozenNodeDoesNotStopTheClient(t *testing.T) {
 					}
 				}
 				c := cluster(t, countWrites(hang), countWrites(success))
+				c.limiters.requests.uploadCredit = firstCredit // as after one fast upload
 				calls := int(6 * time.Second / test.interval)
 				assert.LessOrEqual(t, longestOutage(t.Context(), c, test.call, calls, test.interval), 3*time.Second)
 				assert.EqualValues(t, calls, writes.Load(), "each write is sent once")
@@ -121,7 +122,7 @@ func TestSlowClusterGetsNoFloodOfRequests(t *testing.T) {
 }
 
 func TestOnlyFastUploadsEarnCredit(t *testing.T) {
-	for latency, want := range map[time.Duration]int64{10 * time.Millisecond: 10, time.Second: 1} {
+	for latency, want := range map[time.Duration]int64{10 * time.Millisecond: 10, time.Second: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			var isFrozen atomic.Bool
 			var stuck atomic.Int64
@@ -195,6 +196,14 @@ func TestCallersLackOfTimeIsNotHeldAgainstANode(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNodeThatKeepsTimingOutIsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, respond(504, problemUnknown), success)
+		outage := longestOutage(t.Context(), c, withDeadline(time.Second, putOfSize(1)), 100, 100*time.Millisecond)
+		assert.Less(t, outage, 3*time.Second)
+	})
 }
 
 func TestNodeThatFreezesDuringAResponseIsLeft(t *testing.T) {

@@ -974,7 +974,7 @@ class AsyncClient:
             error = from_problem(entry, read_only=not is_write(operation))
             results.append(error)
             # A partitioned node answers the batch itself with 200.
-            if error.status >= 500 and not is_callers_timeout(error, call.deadline):
+            if error.status >= 500 and not is_callers_timeout(error, reply.node, call.deadline):
                 self._cluster.rotation.demote(reply.node)
         return results
 

@@ -230,7 +230,7 @@ class Cluster:
                 failure = error
 
             failures.append(failure)
-            if not is_callers_timeout(failure, deadline):
+            if not is_callers_timeout(failure, node, deadline):
                 self._record_failure(node, failure)
             # An overloaded node can serve the request later, even if the others cannot.
             if failure.status and not is_overload_refusal(refusal):
@@ -383,13 +383,13 @@ class Cluster:
             self.pool().disconnect()
 
 
-def is_callers_timeout(error: RondoError, deadline: float) -> bool:
+def is_callers_timeout(error: RondoError, node: Node, deadline: float) -> bool:
     """Report whether an error that has just arrived says only that the caller's time is over.
 
     A node that has had enough time was silent first.
     """
     is_timeout = error.status == 504 or error.code == "contention"
-    return is_timeout and deadline - time.monotonic() <= _MAX_ANSWER_TIME
+    return is_timeout and deadline - time.monotonic() <= _MAX_ANSWER_TIME and node.excuses_timeout()
 
 
 def _can_fail_over(request: Request, error: RondoError) -> bool:

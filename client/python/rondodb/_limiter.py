@@ -17,7 +17,10 @@ _MAX_RESERVE = 2.0
 _BYTES_PER_SLOT = 160 << 10
 # Credit is counted in multiples of the whole limit; see Limiter.write_off.
 _MAX_CREDIT = 3
-_FIRST_CREDIT = 0.001  # enough for one request: the network or the client may be slow
+_FIRST_CREDIT = 0.001  # for one small request; one more upload could overload the network
+# The largest body that spends the credit of small requests. Even with all of that spent, such
+# bodies stay within the limit on bytes.
+_MAX_SMALL_BODY = _BYTES_PER_SLOT // (1 + _MAX_CREDIT)
 
 
 @dataclass
@@ -69,7 +72,7 @@ class Limiter:
         self._bytes = 0  # of the uploads in flight
         self._was_upload = False  # the last waiter that got a slot
         # Small requests cannot earn credit for uploads (True): they are fast on a slow network too.
-        self._credit = {False: _FIRST_CREDIT, True: _FIRST_CREDIT}
+        self._credit = {False: _FIRST_CREDIT, True: 0.0}
 
     def try_acquire(self) -> "Slot | None":
         with self._mutex:
@@ -86,6 +89,7 @@ class Limiter:
             slot = await self._wait(call, size)
         else:
             slot = self.try_acquire() or await self._wait(call, 0)
+        slot.body_size = size
         if not call.has_started:
             call.has_started = True
             call.started = time.monotonic()
@@ -99,11 +103,9 @@ class Limiter:
                 self._last_served = time.monotonic()
                 if size or (not self._has_upload_failed and self._next_upload_fits()):
                     self._last_upload_served = self._last_served
-            # An upload must show that the network can carry the whole limit within SILENCE_LIMIT.
-            prompt = SILENCE_LIMIT * (min(self._bytes / self._max_bytes, 1) if size else 1)
-            if was_served and slot and time.monotonic() - slot.granted < prompt:
-                earned = self._credit[size > 0] + self._share(size)
-                self._credit[size > 0] = min(earned, _MAX_CREDIT)
+            if was_served and slot and time.monotonic() - slot.granted < self._prompt_time(slot):
+                earned = self._credit[slot.is_large] + self._share(slot.body_size)
+                self._credit[slot.is_large] = min(earned, _MAX_CREDIT)
             if not (slot and slot.is_written_off):
                 self._pass_on(size)
 
@@ -114,10 +116,22 @@ class Limiter:
         more requests would make it worse.
         """
         with self._mutex:
-            if slot.is_held and not slot.is_written_off and self._credit[slot.size > 0] > 0:
-                self._credit[slot.size > 0] -= self._share(slot.size)
+            if slot.is_held and not slot.is_written_off and self._credit[slot.is_large] > 0:
+                self._credit[slot.is_large] -= self._share(slot.body_size)
                 slot.is_written_off = True
                 self._pass_on(slot.size)
+
+    def _prompt_time(self, slot: "Slot") -> float:
+        """Return how soon a request must be served to earn credit.
+
+        A large body must show that the network can carry the whole limit within SILENCE_LIMIT.
+        """
+        if not slot.is_large:
+            return SILENCE_LIMIT
+        # Requests share the network equally, so a larger upload has sent no more than this one.
+        size = slot.body_size
+        carried = max(size, min(self._bytes, size * (self._slots - self._free)))
+        return SILENCE_LIMIT * min(carried / self._max_bytes, 1)
 
     def _share(self, size: int) -> float:
         """Return the part of the limit that a request takes."""
@@ -195,9 +209,14 @@ class Slot:
     def __init__(self, limiter: Limiter, size: int = 0) -> None:
         self._limiter = limiter
         self.size = size  # of the body, if it is an upload
+        self.body_size = size  # also if it is not
         self.is_held = True
         self.granted = time.monotonic()
         self.is_written_off = False  # it no longer counts toward the limit
+
+    @property
+    def is_large(self) -> bool:
+        return self.body_size > _MAX_SMALL_BODY
 
     def release(self, *, was_served: bool) -> None:
         if self.is_held:

@@ -1,11 +1,13 @@
 """What the client knows about each node, and the order in which it tries them."""
 
 import ipaddress
+import math
 import random
 import time
 from urllib.parse import urlsplit
 
 from ._errors import InvalidArgumentError
+from ._watchdog import SILENCE_LIMIT
 
 _UNRESPONSIVE_PENALTY = 30  # seconds for which a node that did not answer ranks behind all others
 
@@ -45,6 +47,18 @@ class Node:
         self.url = url
         self.clock_offset = 0.0  # the node's clock minus this machine's
         self.silent_until = 0.0  # the end of its _UNRESPONSIVE_PENALTY
+        self._timed_out_at = -math.inf
+
+    def excuses_timeout(self) -> bool:
+        """Report whether a caller's timeout leaves the client at this node.
+
+        It does so for SILENCE_LIMIT in each _UNRESPONSIVE_PENALTY, or callers with short timeouts
+        would never leave a node whose disk has stalled.
+        """
+        now = time.monotonic()
+        if now - self._timed_out_at > _UNRESPONSIVE_PENALTY:
+            self._timed_out_at = now
+        return now - self._timed_out_at < SILENCE_LIMIT
 
     def observe_clock(self, date: float, sent: float) -> None:
         """Correct the offset if it contradicts a Date header, which is rounded down to a second."""

@@ -5,7 +5,7 @@ import unittest
 from unittest import mock
 
 import rondodb
-from rondodb._limiter import DEFAULT_TIMEOUT, Call, Limiter, Slot, Slot
+from rondodb._limiter import DEFAULT_TIMEOUT, Call, Limiter, Slot
 from rondodb._runtime import AsyncioRuntime
 
 from .fake import SILENT, ScriptedTest, ok, problem
@@ -112,7 +112,7 @@ class LimiterTest(unittest.IsolatedAsyncioTestCase):
         self.assertIsNotNone(limiter.try_acquire())
 
     async def test_only_fast_uploads_earn_credit(self) -> None:
-        for latency, want in (0.01, 10), (1.0, 1):
+        for latency, want in (0.01, 10), (1.0, 0):
             limiter = Limiter(AsyncioRuntime(), 64)
             with mock.patch("rondodb._limiter.time") as clock:
                 clock.monotonic.return_value = 0.0
@@ -123,6 +123,19 @@ class LimiterTest(unittest.IsolatedAsyncioTestCase):
             for slot in stuck:
                 limiter.write_off(slot)
             self.assertEqual(sum(slot.is_written_off for slot in stuck), want)
+
+    async def test_slow_link_earns_no_credit_for_large_bodies(self) -> None:
+        limiter = Limiter(AsyncioRuntime(), 64)
+        with mock.patch("rondodb._limiter.time") as clock:
+            clock.monotonic.return_value = 0.0
+            large = await limiter.acquire(Call(60), 8 * MIB)
+            for size in 0, 150_000, 200_000:  # each with half of 20 Mbit/s
+                with await limiter.acquire(Call(60), size):
+                    clock.monotonic.return_value += size / 1_250_000
+            medium = await limiter.acquire(Call(60), 150_000)
+        for slot in medium, large:
+            limiter.write_off(slot)
+            self.assertFalse(slot.is_written_off)
 
     async def test_started_calls_go_first(self) -> None:
         fresh = await self.enqueue()

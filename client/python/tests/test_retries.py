@@ -55,6 +55,15 @@ class FailoverTest(ScriptedTest):
         db.put("b", "k", 1)
         self.assertEqual(self.hosts(), "aaaa")
 
+    def test_node_that_keeps_timing_out_is_left(self) -> None:
+        db = rondodb.Client("a,b,c", timeout=1)
+        self.script(httpx.Response(504), httpx.Response(504), ok())
+        self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
+        with mock.patch("rondodb._nodes.SILENCE_LIMIT", 0):
+            self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
+        db.put("b", "k", 1)
+        self.assertEqual(self.hosts(), "aab")
+
     def test_interruption_is_not_held_against_a_node(self) -> None:
         self.script(KeyboardInterrupt(), ok())
         self.assertRaises(KeyboardInterrupt, self.db.put, "b", "k", 1)

@@ -103,7 +103,7 @@ async function sendBatch<T>(
       return isWrite ? new WriteResult<T>(bucket, key, wire, source) : new ReadResult<T>(bucket, key, wire, source);
     }
     // A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
-    if (wire.status >= 500 && !isCallersTimeout(wire, call.until)) transport.rotation.demote(node);
+    if (wire.status >= 500 && !(isCallersTimeout(wire, call.until) && node.excusesTimeout())) transport.rotation.demote(node);
     const problem = { ...wire, detail: wire.detail ?? "" };
     if (!isWrite) return errorOf({ ...problem, outcome: undefined });
     if (wire.status >= 500) problem.outcome ??= "unknown";

@@ -124,7 +124,7 @@ export class Failover {
 
   private updateNodeOrder(node: Node, error: RondoError): void {
     if (error.status === 0) return this.transport.leaveUnresponsive(node);
-    if (isCallersTimeout(error, this.until)) return;
+    if (isCallersTimeout(error, this.until) && node.excusesTimeout()) return;
     // A partitioned node has not heard of new passwords and grants.
     if (isNodeFailure(error) || error.status === 401 || error.status === 403) this.transport.rotation.demote(node);
     if (error.code === "quorum_unavailable" || error.code === "quorum_timeout") this.transport.reconnect(node);

@@ -43,13 +43,16 @@ export function noteProgress(call: Call, at = performance.now(), leftMs = DEFAUL
 const BYTES_PER_SLOT = 160 << 10;
 // Credit is counted in multiples of the whole limit; see Slot.writeOff.
 const MAX_CREDIT = 3;
-const FIRST_CREDIT = 0.001; // enough for one request: the network or the client may be slow
+const FIRST_CREDIT = 0.001; // for one small request; one more upload could overload the network
+// The largest body that spends the credit of small requests. Even with all of that spent, such bodies stay
+// within the limit on bytes.
+const MAX_SMALL_BODY = BYTES_PER_SLOT / (1 + MAX_CREDIT);
 
-/** Returns how much of a body counts toward the limit on uploads. */
-function uploadBytes(body: Request["body"] = ""): number {
-  if (3 * body.length <= BYTES_PER_SLOT) return 0; // even in UTF-8
+/** Returns the size of a body in bytes, or 0 if that is at most MAX_SMALL_BODY. */
+function largeBodySize(body: Request["body"] = ""): number {
+  if (3 * body.length <= MAX_SMALL_BODY) return 0; // even in UTF-8
   const { length } = typeof body === "string" ? new TextEncoder().encode(body) : body;
-  return length > BYTES_PER_SLOT ? length : 0;
+  return length > MAX_SMALL_BODY ? length : 0;
 }
 
 type Waiter = { bytes: number; grant: () => void };
@@ -73,7 +76,7 @@ export class Limiter {
   #bytes = 0; // of the uploads in flight
   #wasUpload = false; // the last waiter that got a slot
   // Small requests cannot earn credit for uploads, because they are fast on a slow network too.
-  readonly #credit = { small: FIRST_CREDIT, upload: FIRST_CREDIT };
+  readonly #credit = { small: FIRST_CREDIT, upload: 0 };
 
   constructor(slots: number) {
     this.#slots = slots;
@@ -88,7 +91,8 @@ export class Limiter {
   /** Waits for a slot while the call has enough time, and holds it while `send` runs. */
   async run<T>(call: Call, send: (slot: Slot) => Promise<T>, body?: Request["body"]): Promise<T> {
     if (call.signal?.aborted) throw aborted(call.signal);
-    const bytes = uploadBytes(body);
+    const size = largeBodySize(body);
+    const bytes = size > BYTES_PER_SLOT ? size : 0;
     if (bytes > 0 || this.isFull) {
       const error = await this.#wait(call, bytes);
       if (error) throw withCallerStack(error);
@@ -97,15 +101,17 @@ export class Limiter {
     }
     call.started ??= performance.now();
 
-    const kind = bytes > 0 ? "upload" : "small";
-    const share = Math.min(Math.max(1 / this.#slots, bytes / this.#maxBytes), 1);
+    const kind = size > 0 ? "upload" : "small";
+    const share = Math.min(Math.max(1 / this.#slots, size / this.#maxBytes), 1);
     let state: "held" | "written off" | "released" = "held";
     let granted = performance.now();
     const release = (wasServed: boolean) => {
       if (state === "released") return;
       this.#recordEnd(bytes, wasServed);
-      // An upload must show that the network can carry the whole limit within SILENCE_LIMIT_MS.
-      const promptMs = SILENCE_LIMIT_MS * (bytes > 0 ? Math.min(this.#bytes / this.#maxBytes, 1) : 1);
+      // A large body must show that the network can carry the whole limit within SILENCE_LIMIT_MS. Requests
+      // share it equally, so a larger upload has sent no more than this one meanwhile.
+      const carried = Math.max(size, Math.min(this.#bytes, size * (this.#slots - this.#free)));
+      const promptMs = SILENCE_LIMIT_MS * (size > 0 ? Math.min(carried / this.#maxBytes, 1) : 1);
       if (wasServed && performance.now() - granted < promptMs) this.#credit[kind] = Math.min(this.#credit[kind] + share, MAX_CREDIT);
       if (state !== "written off") this.#passOn(bytes);
       state = "released";

@@ -1,4 +1,5 @@
 import { invalidArgument } from "./errors.js";
+import { SILENCE_LIMIT_MS } from "./retry.js";
 
 /** For how long a node that did not answer ranks behind all others. */
 const UNRESPONSIVE_PENALTY_MS = 30_000;
@@ -14,11 +15,22 @@ export class Node {
   silentUntil = 0;
   /** See Transport.probe. */
   isProbed = false;
+  #timedOutAt = -Infinity;
 
   constructor(address: string, defaultScheme: string) {
     const url = parseAddress(address.trim(), defaultScheme);
     this.url = url.origin + url.pathname.replace(/\/+$/, "");
     this.exposed = url.protocol === "http:" && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname);
+  }
+
+  /**
+   * Reports whether a caller's timeout leaves the client at this node. It does so for SILENCE_LIMIT_MS in each
+   * UNRESPONSIVE_PENALTY_MS, or callers with short timeouts would never leave a node whose disk has stalled.
+   */
+  excusesTimeout(): boolean {
+    const now = performance.now();
+    if (now - this.#timedOutAt > UNRESPONSIVE_PENALTY_MS) this.#timedOutAt = now;
+    return now - this.#timedOutAt < SILENCE_LIMIT_MS;
   }
 
   /** Corrects clockOffset if it contradicts a response that has just arrived. */

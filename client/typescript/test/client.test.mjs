@@ -128,12 +128,16 @@ for (const [name, size, intervalMs, config] of [
 ]) {
   virtual(`a frozen node does not stop ${name}`, async () => {
     let writes = 0;
+    let isFrozen = false;
     const fetch = async (url, init) => {
       if (init.method === "PUT") writes++;
-      return new URL(url).hostname === "a" ? silent(init) : ok();
+      return isFrozen && new URL(url).hostname === "a" ? silent(init) : ok();
     };
     const db = new Client("a,b", { ...config, fetch });
     const value = new Uint8Array(size);
+    if (name === "uploads") await db.put("b", "k", value); // earns credit
+    isFrozen = true;
+    writes = 0;
     assert.ok((await longestOutage(() => db.put("b", "k", value), intervalMs)) <= 3000);
     assert.equal(writes, 6000 / intervalMs);
   });
@@ -152,13 +156,26 @@ virtual("a slow cluster gets no flood of requests", async () => {
 });
 
 virtual("only fast uploads earn credit", async () => {
-  for (const [latencyMs, writtenOff] of [[10, 10], [1000, 1]]) {
+  for (const [latencyMs, writtenOff] of [[10, 10], [1000, 0]]) {
     const { db, requests } = scripted([...Array(20).fill(() => sleep(latencyMs).then(ok)), silent], "a");
     const upload = () => db.put("b", "k", new Uint8Array(1 << 20));
     for (let i = 0; i < 20; i++) await upload();
     const stuck = Array.from({ length: 30 }, () => assert.rejects(upload()));
     await sleep(3000);
     assert.equal(requests.length, 20 + 10 + writtenOff);
+    await Promise.all(stuck);
+  }
+});
+
+virtual("a slow link earns no credit for large bodies", async () => {
+  for (const [size, limit] of [[150_000, 64], [8 << 20, 1]]) {
+    const slow = (init) => sleep(init.body.length / 1250).then(ok); // half of 20 Mbit/s
+    const { db, requests } = scripted([slow, slow, slow, slow, silent], "a");
+    const put = (bytes) => db.put("b", "k", new Uint8Array(bytes));
+    await Promise.all([8 << 20, 200_000, 150_000, 1].map(put));
+    const stuck = Array.from({ length: limit + 1 }, () => assert.rejects(put(size)));
+    await sleep(3000);
+    assert.equal(requests.length, 4 + limit);
     await Promise.all(stuck);
   }
 });
@@ -173,6 +190,16 @@ virtual("a caller's lack of time is not held against a node", async () => {
   await sleep(5000);
   await db.put("b", "k", 1);
   assert.equal(hosts(), "aaaaa");
+});
+
+virtual("a node that keeps timing out is left", async () => {
+  const timedOut = json({ status: 504, outcome: "unknown" }, 504);
+  const { db, hosts } = scripted([timedOut, timedOut, ok], "a,b,c", { timeoutMs: 1000 });
+  await assert.rejects(db.put("b", "k", 1), OutcomeUnknownError);
+  await sleep(2500);
+  await assert.rejects(db.put("b", "k", 1), OutcomeUnknownError);
+  await db.put("b", "k", 1);
+  assert.equal(hosts(), "aab");
 });
 
 virtual("an idempotent write leaves a silent node for another round", async () => {

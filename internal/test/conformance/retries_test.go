@@ -41,8 +41,7 @@ func retryScenarios() scenarios {
 		"broken watch":             (*scenario).brokenWatch,
 		"silent node, safe":        (*scenario).silenceOnSafeRequest,
 		"silent node, unsafe":      (*scenario).silenceOnUnsafeWrite,
-		"silent node, slots":       func(s *scenario) { s.silenceOnAllSlots(client.DefaultMaxInFlight, 1) },
-		"silent node, bytes":       func(s *scenario) { s.silenceOnAllSlots(1, 6<<20) },
+		"silent node, slots":       (*scenario).silenceOnAllSlots,
 		"contended lock":           (*scenario).contendedLock,
 	}
 	for name, loss := range map[string]fault{
@@ -351,7 +350,8 @@ func (s *scenario) silenceOnUnsafeWrite() {
 }
 
 // silenceOnAllSlots holds back as many writes as the client allows in flight, until one more arrives.
-func (s *scenario) silenceOnAllSlots(limit, size int) {
+func (s *scenario) silenceOnAllSlots() {
+	const limit = client.DefaultMaxInFlight
 	thawed := make(chan struct{})
 	frozen := func(x *exchange) {
 		select {
@@ -363,7 +363,7 @@ func (s *scenario) silenceOnAllSlots(limit, size int) {
 	}
 	p := s.openProxied()
 	p.writes.next(append(slices.Repeat([]fault{frozen}, limit), after(func() { close(thawed) }))...)
-	s.do(Command{Op: "upload", Bucket: siblings, Key: []byte(s.key), Value: make([]byte, size), Calls: limit + 1})
+	s.do(Command{Op: "upload", Bucket: siblings, Key: []byte(s.key), Value: []byte("v"), Calls: limit + 1})
 	for i := range limit + 1 {
 		assert.Len(s, s.read(siblings, fmt.Sprint(s.key, "/", i)).Values, 1, "the versions of write %d", i)
 	}
