@@ -71,10 +71,17 @@ export function curlCommand(operation, baseURL) {
   else if (operation.method !== 'GET') words.push('-X', operation.method)
   words.push(shellQuote(baseURL + path + (query.size > 0 ? `?${query}` : '')))
 
-  const [body] = Object.values(operation.requestBody?.content ?? {})
-  if (body) {
-    words.push('-H', shellQuote('Content-Type: application/json'))
-    words.push('-d', shellQuote(JSON.stringify(body.example)))
+  const [content] = Object.entries(operation.requestBody?.content ?? {})
+  if (content) {
+    const [type, { example }] = content
+    words.push('-H', shellQuote(`Content-Type: ${type === '*/*' ? 'application/json' : type}`))
+    words.push('-d', shellQuote(exampleBody(example)))
   }
   return words.join(' ')
+}
+
+/** The argument of curl's -d. A body that cannot have an example, like sealed users, is a file. */
+function exampleBody(example) {
+  if (example === undefined) return '@body.json'
+  return typeof example === 'string' ? example.trimEnd() : JSON.stringify(example)
 }
