@@ -141,7 +141,8 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 	c.start("n3") // flushes the journal to a table
 	c.stop("n3")
 	c.damageTables("n3", func(b []byte) {
-		for at := 1000; at < len(b)/2; at += 9_000 {
+		// The metadata comes first. Damage to that would be salvaged during the start, before any read.
+		for at := 6000; at < len(b)/2; at += 3000 {
 			b[at] ^= 1
 		}
 	})
