@@ -135,7 +135,7 @@ func (s *Standby) respond(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	p := &api.Problem{Code: api.CodeNotReady, Detail: "this node is opening or repairing its store; see its log"}
+	p := &api.Problem{Code: api.CodeNotReady, Detail: problem.StoreClosedDetail}
 	switch {
 	case r.Header.Get(requireReadyHeader) != "":
 		p.Code = problem.Declined

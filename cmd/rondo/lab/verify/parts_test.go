@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/httpapi/problem"
 )
 
 func TestOutcome(t *testing.T) {
@@ -36,6 +37,8 @@ func TestOutcome(t *testing.T) {
 		{"delete sent, no answer", check.Delete, failed(0, client.CodeNoAnswer, ""), check.Unknown, false},
 		{"read sent, no answer", check.Read, failed(0, client.CodeNoAnswer, ""), check.Unknown, true},
 		{"joined", check.Put, errors.Join(failed(0, client.CodeNoAnswer, "")), check.Unknown, false},
+		{"store closed", check.Put, &client.Error{Problem: api.Problem{Status: 503, Code: api.CodeNotReady, Detail: problem.StoreClosedDetail}}, check.Fail, true},
+		{"not ready otherwise", check.Put, failed(503, api.CodeNotReady, "not_applied"), check.Fail, false},
 		{"not applied", check.Put, failed(503, "", "not_applied"), check.Fail, false},
 		{"unknown", check.Put, failed(504, "", "unknown"), check.Unknown, false},
 		{"unknown, whatever the status", check.Put, failed(409, "", "unknown"), check.Unknown, false},

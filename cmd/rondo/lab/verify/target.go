@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	httpproblem "github.com/rondodb/rondo/httpapi/problem"
 )
 
 // minDial is the minimum time for an attempt to connect.
@@ -160,7 +161,7 @@ func outcomeOf(kind check.Kind, err error) (_ check.Outcome, next bool) {
 		return check.OK, false
 	case !errors.As(err, &problem):
 		return check.Unknown, false // a response that cannot be parsed
-	case problem.Code == client.CodeUnreachable:
+	case problem.Code == client.CodeUnreachable, problem.Code == api.CodeNotReady && problem.Detail == httpproblem.StoreClosedDetail:
 		return check.Fail, true
 	case problem.Code == client.CodeNoAnswer:
 		return check.Unknown, kind == check.Read
