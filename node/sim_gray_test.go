@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
+	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/race"
 )
@@ -284,7 +285,7 @@ func (r *grayRun) awaitDetection(withTraffic bool) {
 func (r *grayRun) checkHealth() {
 	for _, node := range r.shuffledNodes() {
 		response := r.call(node, http.MethodGet, "cluster/health", "")
-		if response.Status == 0 {
+		if response.Status == 0 || response.Detail == problem.StoreClosedDetail {
 			continue // it cannot open its store
 		}
 		require.Equal(r.t, http.StatusOK, response.Status, response.Body)
