@@ -61,7 +61,7 @@ func measureLargeValues(t *testing.T, nodes []*proc.Process, round, size int) [4
 	measure := func(requests int, send func(url string) error) (rate, cpuSeconds float64) {
 		before, started := cpu(t, nodes...), time.Now()
 		var clients errgroup.Group
-		clients.SetLimit(min(largeValueClients, 32<<20/size)) // a node refuses more
+		clients.SetLimit(min(largeValueClients, 16<<20/size)) // a node refuses more
 		for i := range requests {
 			url := fmt.Sprintf("%s/v1/kv/large/%d-%d?timeout=60s", nodes[i%len(nodes)].URL(), round, i%keys)
 			clients.Go(func() error { return send(url) })
