@@ -54,7 +54,7 @@ func (h *Handlers) TxnLog(c *call.Call, query TxnLogQuery) error {
 	if page.Cursor != "" {
 		out.Buf = api.AppendString(append(out.Buf, `,"cursor":`...), page.Cursor)
 	}
-	out.Buf = append(out.Buf, '}')
+	out.Buf = append(out.Buf, "}\n"...)
 	out.Finish()
 	return nil
 }
