@@ -100,6 +100,10 @@ type sweepState struct {
 	// even overlapping backups cannot stop the sweeper.
 	blockers []string
 	holdAges holdAges
+
+	// completed is nil unless the holds could not be read, so that any record may be needed. It then has the slots
+	// whose writes are released.
+	completed map[register.TxnID]bool
 }
 
 // Run recycles slots and sweeps until ctx ends: it completes the transactions in idle slots, and deletes those
@@ -150,6 +154,7 @@ func (m *Manager) sweep(ctx context.Context, state *sweepState) error {
 	}
 
 	previous := state.slots
+	completed := state.completed
 	seen, listErr := m.listSlots(ctx)
 	var holdsErr error
 	state.slots = seen
@@ -157,8 +162,12 @@ func (m *Manager) sweep(ctx context.Context, state *sweepState) error {
 	if len(seen) > 0 {
 		state.blockers, holdsErr = m.liveHolds(ctx, state.holdAges)
 	}
+	state.completed = nil
 	if holdsErr != nil {
-		state.slots = nil
+		state.completed = map[register.TxnID]bool{}
+	}
+	if completed != nil {
+		return errors.Join(listErr, holdsErr, m.completeIdleSlots(ctx, state, previous, completed))
 	}
 
 	var deletions errgroup.Group
@@ -169,6 +178,29 @@ func (m *Manager) sweep(ctx context.Context, state *sweepState) error {
 		}
 	}
 	return errors.Join(listErr, holdsErr, deletions.Wait())
+}
+
+// completeIdleSlots is the part of a sweep that deletes nothing. The register of holds has three replicas, so it may be
+// unavailable while buckets with more are not, and their indexes and watchers must not wait for it.
+func (m *Manager) completeIdleSlots(ctx context.Context, state *sweepState, previous, completed map[register.TxnID]bool) error {
+	ctx, cancel := context.WithTimeout(ctx, sweepInterval)
+	defer cancel()
+	var failure error
+	for id := range state.slots {
+		if !completed[id] {
+			if !previous[id] {
+				continue
+			}
+			if _, err := m.completeSlot(ctx, id); err != nil {
+				failure = err
+				continue
+			}
+		}
+		if state.completed != nil {
+			state.completed[id] = true
+		}
+	}
+	return failure
 }
 
 // CountSlots returns the number of slots in the cluster.
@@ -202,16 +234,14 @@ func (m *Manager) listSlots(ctx context.Context) (map[register.TxnID]bool, error
 	return slots, errors.Join(errs...)
 }
 
-// deleteSlot releases the writes in a slot and deletes it, unless it no longer has the revision of idle.
-func (m *Manager) deleteSlot(ctx context.Context, idle register.TxnID) error {
-	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
-	defer cancel()
+// completeSlot releases the writes in a slot. isIdle is false if the slot no longer has the revision of idle.
+func (m *Manager) completeSlot(ctx context.Context, idle register.TxnID) (isIdle bool, err error) {
 	current, e := m.readSlot(ctx, idle)
 	if e != nil {
-		return fmt.Errorf("read slot: %w", e)
+		return false, fmt.Errorf("read slot: %w", e)
 	}
 	if current.next != idle {
-		return nil
+		return false, nil
 	}
 
 	decidedID := register.TxnID{N: idle.N, Slot: idle.Slot, Revision: current.attempt}
@@ -220,10 +250,20 @@ func (m *Manager) deleteSlot(ctx context.Context, idle register.TxnID) error {
 		written = append(written, write.key)
 	}
 	if remaining := m.releaseAll(ctx, written, decidedID, current); len(remaining) > 0 {
-		return fmt.Errorf("cannot release a key of bucket %s", ring.BucketName(remaining[0].Bucket))
+		return false, fmt.Errorf("cannot release a key of bucket %s", ring.BucketName(remaining[0].Bucket))
+	}
+	return true, nil
+}
+
+// deleteSlot completes a slot and deletes it, unless it no longer has the revision of idle.
+func (m *Manager) deleteSlot(ctx context.Context, idle register.TxnID) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	if isIdle, err := m.completeSlot(ctx, idle); !isIdle {
+		return err
 	}
 
-	_, e = m.registers.SwapSlot(ctx, slotKey(idle), idle.Revision, request.Value{Delete: true}, time.Time{})
+	_, e := m.registers.SwapSlot(ctx, slotKey(idle), idle.Revision, request.Value{Delete: true}, time.Time{})
 	switch {
 	case e == nil:
 		m.updateStats(func(s *Stats) { s.SlotsDeleted++ })
