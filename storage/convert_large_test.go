@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
-	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -26,6 +25,7 @@ import (
 func format12WithLargeValues(t *testing.T, files *memdisk.Disk) Config {
 	cfg := fillWithLargeValues(t, files)
 	s := mustOpen(t, cfg)
+	require.Empty(t, s.Stats().DataLoss)
 	var batch leveldb.Batch
 	batch.Put(append([]byte{record.SpaceFormerCallerMetadata}, "setting"...), []byte("value"))
 	for _, space := range []byte{record.SpaceData, record.SpaceHint} {
@@ -41,7 +41,7 @@ func format12WithLargeValues(t *testing.T, files *memdisk.Disk) Config {
 		return nil
 	}))
 	require.NoError(t, s.db.writeSynced(&batch))
-	require.NoError(t, s.db.CompactRange(util.Range{}))
+	require.NoError(t, s.db.CompactRange(allKeys))
 	require.NoError(t, s.dir.UpdateIdentity(func(identity *directory.Identity) { identity.Format = 12 }))
 	mustClose(t, s)
 	cfg.measureVolume = func() (free, total int64, _ error) { return 16 << 20, 160 << 20, nil } // for several steps

@@ -379,6 +379,10 @@ func TestReadsDuringOverwritesSeeWholeValues(t *testing.T) {
 
 const largeKeys = 12
 
+// allKeys has bounds. Without them, goleveldb would replace an empty memtable, and delete a journal that its
+// manifest still lists.
+var allKeys = util.Range{Start: []byte{0}, Limit: []byte{0xff}}
+
 func nthLargeObject(i int) []byte {
 	return object(1, 1, string(noiseOf(i, (i%4+1)*record.PartSize-100)))
 }
@@ -393,7 +397,7 @@ func fillWithLargeValues(t *testing.T, files *memdisk.Disk) Config {
 		require.NoError(t, s.Merge(plainKey(i), nthLargeObject(i)))
 		mustHint(t, s, "n2", plainKey(i), nthLargeObject(i))
 	}
-	require.NoError(t, s.db.CompactRange(util.Range{}))
+	require.NoError(t, s.db.CompactRange(allKeys))
 	mustClose(t, s)
 	return cfg
 }
@@ -459,7 +463,7 @@ func TestScrubFindsAMissingPart(t *testing.T) {
 	stored, _, err := s.db.readStored(s.db.DB, key, record.AppendDataKey(nil, key))
 	require.NoError(t, err)
 	require.NoError(t, s.db.Delete(record.AppendPartKey(nil, stored.dbKey, stored.Values[0].ID, 1), nil))
-	require.NoError(t, s.db.CompactRange(util.Range{}))
+	require.NoError(t, s.db.CompactRange(allKeys))
 
 	result, err := s.Trees().Scrub(groupOf(s, key)[0].Partition, func(int) error { return nil })
 	require.NoError(t, err)
