@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -97,6 +98,7 @@ func TestLargeValuesAreConvertedInTheBackground(t *testing.T) {
 }
 
 func TestConversionSurvivesPowerLossAndBitRot(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlasts Close
