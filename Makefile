@@ -228,10 +228,13 @@ RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|burst|clients
 
 # These libraries only compute, and take much of the time if they are instrumented. A library with
 # generics must not be added: its uninstrumented instances would be shared, and cause false reports.
+# Uninstrumented code must not use the allocators that are specialized by size either. They do not tell the
+# detector that memory is reused, so it would report races with the previous owner.
+RACE_ENV    = CGO_ENABLED=1 GOEXPERIMENT=nosizespecializedmalloc
 RACE_EXEMPT = github.com/golang/snappy github.com/cespare/xxhash/v2 $(addprefix github.com/syndtr/goleveldb/leveldb/,comparer filter iterator journal memdb table)
 RACE_FLAGS  = -race -gcflags=all=-dwarf=false $(RACE_EXEMPT:%=-gcflags=%=-race=false)
 
-RACE = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) -skip "^($(RACE_SKIPPED))$$" $(RACE_PACKAGES)
+RACE = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 $(RACE_ENV) $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) -skip "^($(RACE_SKIPPED))$$" $(RACE_PACKAGES)
 
 # Package node takes most of the time, so its tests can take turns: each runs in one of RACE_TURNS consecutive
 # commits. A name that another package has too is never skipped.
@@ -242,7 +245,7 @@ RACE_SKIPPED = $$(git grep -o '^func Test\w*' -- '*_test.go' | awk -F ':func ' -
 # CI calls this early, to compile while the system tests wait.
 .PHONY: race-compile
 race-compile:
-	CGO_ENABLED=1 $(GO) list $(RACE_FLAGS) -test -export $(RACE_PACKAGES) > /dev/null
+	$(RACE_ENV) $(GO) list $(RACE_FLAGS) -test -export $(RACE_PACKAGES) > /dev/null
 
 # A failure ends with the first frames of each race, because the reports can be far up in a long log.
 .PHONY: race
