@@ -17,7 +17,6 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
-	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -98,7 +97,6 @@ func TestLargeValuesAreConvertedInTheBackground(t *testing.T) {
 }
 
 func TestConversionSurvivesPowerLossAndBitRot(t *testing.T) {
-	race.SkipSlow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlasts Close

@@ -21,7 +21,6 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
-	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/engine/disk"
@@ -421,7 +420,6 @@ func readLargeValues(t *testing.T, s *Store) (missing int, err error) {
 
 // Whichever table is damaged or lost, it costs only the values that were in it, and leaves no orphan.
 func TestDamageToLargeValues(t *testing.T) {
-	race.SkipSlow(t)
 	t.Parallel()
 	original := memdisk.New()
 	base := fillWithLargeValues(t, original)
