@@ -133,8 +133,9 @@ type Config struct {
 	MaxRequests    int   // client requests in flight; 0 means 1024
 	MaxConnections int   // open connections; 0 means 10,000
 
-	// Memory is the budget for request and response bodies; nil creates one of 128 MiB.
-	Memory *budget.Budget
+	// Memory is for requests and responses, and BulkMemory for exports and imports; nil creates 128 MiB.
+	Memory     *budget.Stage
+	BulkMemory *budget.Stage
 
 	headerMemory int64 // port.Config.HeaderMemory; only tests set it
 }
@@ -180,5 +181,6 @@ func (c *Config) setDefaults() {
 	c.MaxValue = cmp.Or(c.MaxValue, DefaultMaxValue)
 	c.MaxRequests = cmp.Or(c.MaxRequests, defaultMaxRequests)
 	c.MaxConnections = cmp.Or(c.MaxConnections, defaultMaxConnections)
-	c.Memory = cmp.Or(c.Memory, budget.NewWithHeadroom("request_memory", defaultMemory))
+	c.Memory = cmp.Or(c.Memory, budget.NewStage("request_memory", defaultMemory))
+	c.BulkMemory = cmp.Or(c.BulkMemory, budget.NewStage("bulk_memory", defaultMemory))
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/dynamodb/sigv4"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/quorum/request"
 )
 
 // Requests to DynamoDB's API differ from the others in two ways. Their signature covers the body, and
@@ -128,7 +127,7 @@ func (x *serverCall) authenticateSigned(limit int64) error {
 		if err != nil {
 			return err
 		}
-		x.SetUser(nil, &x.server.unverified)
+		x.SetUser(nil, x.server.unverified)
 	}
 	x.claimedUser = session.user.Name
 	if err := x.ReadEncodedBody(limit); err != nil {
@@ -145,14 +144,11 @@ func (x *serverCall) authenticateSigned(limit int64) error {
 		return signatureError(err)
 	}
 
-	bodyBytes := x.Memory.Taken
+	bodyBytes := x.Memory.Held()
 	x.Memory.Release()
-	x.Memory = x.server.config.Memory.NewShare()
+	x.Memory = x.server.config.Memory.NewGrant("")
 	x.useSession(session)
-	if !x.Memory.TryGrow(bodyBytes) {
-		return request.MemoryError()
-	}
-	return nil
+	return x.Reserve(bodyBytes)
 }
 
 func signatureError(err error) error {

@@ -89,7 +89,7 @@ func TestCompressedSignedRequests(t *testing.T) {
 	f := newReplica(t)
 	password := f.addUser(t, "alice", time.Time{}, "admin")
 	const memoryLimit = 96 << 20
-	memory := budget.New("test", memoryLimit)
+	memory := budget.NewStage("test", memoryLimit)
 	configure := func(c *Config) {
 		c.Anonymous = 0
 		c.Memory = memory
@@ -117,7 +117,7 @@ func TestCompressedSignedRequests(t *testing.T) {
 		check("unknown encoding", "br", sign(small), "use gzip or deflate")
 		check("wrong signature", "gzip", strings.Replace(sign(tooLarge), "DescribeLimits", "ListTables", 1), "InvalidSignatureException")
 
-		others := memory.NewShare()
+		others := memory.NewGrant("")
 		defer others.Release()
 		if !others.TryGrow(memoryLimit - 1<<20) {
 			t.Fatalf("%d bytes are still in use, want 0", memory.Used())

@@ -179,7 +179,7 @@ func (f *replica) full(r api.Receipt, full bool) api.Receipt {
 	return r
 }
 
-func (f *replica) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, _ *budget.Share) error {
+func (f *replica) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, _ *budget.Grant) error {
 	for i := range reads {
 		if r := &reads[i]; r.Err == nil {
 			r.Result, r.Err = f.Get(ctx, r.Key, r.Options)
@@ -404,7 +404,7 @@ func (f *replica) List(_ context.Context, bucket string, o quorum.ListOptions) (
 	return page, nil
 }
 
-func (f *replica) Explain(ctx context.Context, key ring.Key, _ *budget.Share) (quorum.Explanation, error) {
+func (f *replica) Explain(ctx context.Context, key ring.Key, _ *budget.Grant) (quorum.Explanation, error) {
 	if f.explain != nil {
 		return f.explain(ctx, key)
 	}

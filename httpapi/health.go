@@ -90,9 +90,9 @@ func (s *Server) stats() metrics.ServerStats {
 	}
 }
 
-// Limits returns the limits on concurrent requests and their memory, for metrics.
+// Limits returns the limits on concurrent requests, for metrics.
 func (s *Server) Limits() []budget.Metered {
-	return append(s.kv.Limits(), s.ops.RepairLimit(), s.env.Requests, s.pipelinedCalls, s.env.Memory)
+	return append(s.kv.Limits(), s.ops.RepairLimit(), s.env.Requests, s.pipelinedCalls)
 }
 
 // PipelinedRequests returns how many requests have arrived on pipelines.

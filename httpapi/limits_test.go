@@ -62,7 +62,7 @@ func TestOverload(t *testing.T) {
 // Clients that declare a body and never send it take neither request slots nor memory.
 func TestUnsentBodiesHoldNoResources(t *testing.T) {
 	inBubble(t, newReplica(t), func(c *Config) {
-		c.MaxRequests, c.MaxValue, c.Memory = 4, 1<<20, budget.New("test", 16<<20)
+		c.MaxRequests, c.MaxValue, c.Memory = 4, 1<<20, budget.NewStage("test", 16<<20)
 	}, func(t *testing.T, p *pipes, s *Server) {
 		for i := range 40 {
 			c := p.Dial()
@@ -86,7 +86,7 @@ func TestUnsentBodiesHoldNoResources(t *testing.T) {
 // The total memory of request bodies is bounded, and is released afterwards.
 func TestBodyBudget(t *testing.T) {
 	f := newReplica(t)
-	url, s := serve(t, f, func(c *Config) { c.MaxValue, c.Memory = 1<<20, budget.New("test", 16<<20) })
+	url, s := serve(t, f, func(c *Config) { c.MaxValue, c.Memory = 1<<20, budget.NewStage("test", 16<<20) })
 	enter, leave := make(chan struct{}), make(chan struct{})
 	f.put = func(
 		_ context.Context, _ ring.Key, v request.Value, _ quorum.WriteOptions,
@@ -294,7 +294,7 @@ func TestReturnedValuesTakeMemory(t *testing.T) {
 	f.put = func(context.Context, ring.Key, request.Value, quorum.WriteOptions) (quorum.WriteResult, error) {
 		return quorum.WriteResult{Object: largeObject(), Receipt: f.receipt(2)}, nil
 	}
-	inBubble(t, f, func(c *Config) { c.Memory = budget.New("test", 1<<20) }, func(t *testing.T, p *pipes, s *Server) {
+	inBubble(t, f, func(c *Config) { c.Memory = budget.NewStage("test", 1<<20) }, func(t *testing.T, p *pipes, s *Server) {
 		stalled := p.hold(rawRequest("", "DELETE /v1/kv/b/k?return=value", ""))
 		defer stalled.Close()
 		assert.EqualValues(t, 1<<20, s.config.Memory.Used(), "bytes held")

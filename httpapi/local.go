@@ -22,17 +22,20 @@ import (
 // event history, where the operation as a whole appears instead.
 
 // localTransport serves requests in this process. It buffers each response, so it is not for streams.
-// If the context of a request has a budget.Reservation, the response must fit into that.
+// If the context of a request has a budget.Grant, the response must fit into that, or the error is a budget.Shortage.
 type localTransport struct {
 	server *Server
 	parent *call.Call // the request on whose behalf it acts; nil for the node's own work
 }
 
+// ownWorkUser holds the memory of the node's own work. No user can have this name.
+const ownWorkUser = "(node)"
+
 // localTransportKey is the context key for the *localTransport of a local request.
 type localTransportKey struct{}
 
 // LocalClient returns a client for the node's own work. It has admin permissions, and its requests are
-// not audited. They count against the memory budget, but are never refused by it, so the caller must limit
+// not audited. They count against the node's memory, but never wait for it, so the caller must limit
 // them. It must not be used for watches or other streams, and need not be closed.
 func (s *Server) LocalClient() *goclient.Client { return s.localClientFor(nil) }
 
@@ -43,7 +46,7 @@ func (s *Server) localClientFor(parent *call.Call) *goclient.Client {
 		Nodes:     []string{"http://localhost"},
 		Transport: &localTransport{server: s, parent: parent},
 	})
-	// Bulk operations wait for memory in turns, and must not hold a page read or a reservation meanwhile.
+	// Bulk operations wait for memory in turns, and must not hold a page read or a grant meanwhile.
 	return local.WithoutOverloadRetries()
 }
 
@@ -54,8 +57,8 @@ func (t *localTransport) RoundTrip(r *http.Request) (response *http.Response, er
 	}
 	// The caller's context may carry the connection and the routing state of the parent request, so
 	// only its cancellation and its memory are passed on.
-	memory := budget.ReservationOf(r.Context())
-	ctx, cancel := context.WithCancel(budget.WithReservation(t.server.requests, memory))
+	memory := budget.GrantOf(r.Context())
+	ctx, cancel := context.WithCancel(budget.WithGrant(t.server.requests, memory))
 	defer cancel()
 	stop := context.AfterFunc(r.Context(), cancel)
 	defer stop()
@@ -78,8 +81,8 @@ func (t *localTransport) RoundTrip(r *http.Request) (response *http.Response, er
 	}()
 	buffered := &bufferedResponse{header: http.Header{}, status: http.StatusOK, memory: memory}
 	t.server.ServeHTTP(buffered, local)
-	if buffered.err != nil {
-		return nil, buffered.err
+	if buffered.lacksMemory {
+		return nil, budget.Shortage{Bytes: responseCopies * buffered.size}
 	}
 	return &http.Response{
 		StatusCode:    buffered.status,
@@ -96,15 +99,11 @@ func (x *serverCall) authenticateLocal() {
 	parent := x.local.parent
 	if parent == nil {
 		x.SetUser(builtinAdmin, nil)
-		x.Memory = server.config.Memory.NewGuaranteedShare(&server.ownMemory)
+		x.Memory = server.config.Memory.NewGuaranteedGrant(ownWorkUser)
 		return
 	}
 	x.SetUser(parent.User, parent.QuotaAccount())
 	x.Memory = parent.Memory.NewSibling() // or it could be refused because of the other batches of its import
-	if budget.ReservationOf(x.Request.Context()).HasOverdraft() {
-		// It has waited for its turn, which only one page has at a time.
-		x.Memory = server.config.Memory.NewGuaranteedShare(&server.ownMemory)
-	}
 	if !parent.Deadline.IsZero() {
 		x.Deadline = parent.Deadline
 	}
@@ -124,8 +123,9 @@ type bufferedResponse struct {
 	status int
 	body   net.Buffers // grows without copying, and drops each chunk once it has been read
 	size   int64
-	memory *budget.Reservation
-	err    error // set once memory could not grow
+	memory *budget.Grant
+
+	lacksMemory bool // the body is discarded, and only its size is counted
 }
 
 func (b *bufferedResponse) Header() http.Header { return b.header }
@@ -133,14 +133,13 @@ func (b *bufferedResponse) Header() http.Header { return b.header }
 func (b *bufferedResponse) WriteHeader(status int) { b.status = status }
 
 func (b *bufferedResponse) Write(data []byte) (int, error) {
-	if b.err == nil {
-		// Waiting here would hold the handler's share of the request budget, which others may need to finish.
-		b.err = b.memory.TryAdd(responseCopies * int64(len(data)))
-	}
-	if b.err != nil {
-		return 0, b.err
-	}
-	b.body = append(b.body, bytes.Clone(data))
 	b.size += int64(len(data))
+	// The handler holds memory of a later stage, so it must not wait for this one.
+	b.lacksMemory = b.lacksMemory || !b.memory.TryGrow(responseCopies*b.size)
+	if b.lacksMemory {
+		b.body = nil
+	} else {
+		b.body = append(b.body, bytes.Clone(data))
+	}
 	return len(data), nil
 }

@@ -91,7 +91,7 @@ func TestOthersAreServedDuringAnAttack(t *testing.T) {
 			c.IsAdminPassword = func(password string) bool { return password == "secret" }
 			c.MaxConnections = 32
 			c.MaxRequests = 12
-			c.Memory = budget.New("test", 500<<10)
+			c.Memory = budget.NewStage("test", 500<<10)
 			c.Audit = AuditChanges
 			c.Logger = slog.New(slog.NewTextHandler(log, nil))
 		}, func(t *testing.T, p *pipes, _ *Server) {

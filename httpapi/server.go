@@ -63,8 +63,7 @@ type Server struct {
 	anonymous  *auth.User                // the user of requests without credentials
 	users      atomic.Pointer[userCache] // decoded from the most recently used layout
 	quotas     quota.Tracker
-	unverified quota.Account  // for the bodies of requests whose signature has not been verified yet
-	ownMemory  budget.Account // for local requests with a guaranteed share
+	unverified *quota.Account // for the bodies of requests whose signature has not been verified yet
 
 	// Connections and requests.
 	port           *port.Port
@@ -125,6 +124,7 @@ func New(config Config) (*Server, error) {
 		WriteTimeout:   writeTimeout,
 		ThroughProxies: config.Pipelines == PipelinesProxied,
 	})
+	s.unverified = quota.NewUnverifiedAccount()
 	s.pipelinedCalls = budget.NewDividedLimit("pipelined_requests", pipelinedCallsPerRequest*config.MaxRequests)
 	// Pipelines end only once the listener is closed. The calls that they turn away then cannot
 	// connect, and so are certainly not applied.
@@ -159,6 +159,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Watchers:      config.Watchers,
 		Quotas:        &s.quotas,
 		MaxValue:      config.MaxValue,
+		BulkMemory:    config.BulkMemory,
 		TempDir:       config.TempDir,
 		LocalClient:   s.localClientFor,
 		MaxWatchers:   config.MaxConnections / 2, // the other half remains for ordinary requests

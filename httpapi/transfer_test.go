@@ -180,9 +180,9 @@ func TestSlowImportIsEvicted(t *testing.T) {
 // Other work holds the pool, and clients hold the whole budget for requests.
 func TestExportWaitsForItsTurn(t *testing.T) {
 	withEndlessListing(t, errors.New("no second page"), func(t *testing.T, _ *pipes, s *Server) {
-		clients := s.config.Memory.NewShare()
+		clients := s.config.Memory.NewGrant("")
 		require.True(t, clients.TryGrow(defaultMemory))
-		pool := budget.NewPool("test", 100<<10)
+		pool := budget.NewStage("test", 100<<10)
 		other := pool.NewReservation(nil)
 		require.NoError(t, other.AwaitOverdraft(t.Context()))
 
@@ -201,7 +201,7 @@ func TestExportWaitsForItsTurn(t *testing.T) {
 
 func TestExportIsNotStarvedByRequests(t *testing.T) {
 	withEndlessListing(t, nil, func(t *testing.T, p *pipes, s *Server) {
-		clients := s.config.Memory.NewShare()
+		clients := s.config.Memory.NewGrant("")
 		require.True(t, clients.TryGrow(defaultMemory))
 		assert.Equal(t, http.StatusOK, p.status(rawRequest("", "GET /v1/export/b", "")))
 	})
@@ -222,7 +222,7 @@ func (w slowBulkWork) List(context.Context, string, quorum.ListOptions) (quorum.
 	return quorum.ListPage{Cursor: "more"}, nil
 }
 
-func (w slowBulkWork) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error {
+func (w slowBulkWork) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Grant) error {
 	time.Sleep(time.Second)
 	w.calls.Add(1)
 	return w.replica.Batch(ctx, reads, writes, memory)
@@ -345,7 +345,7 @@ func (congestedCluster) List(_ context.Context, _ string, o quorum.ListOptions) 
 	return page, nil
 }
 
-func (c congestedCluster) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error {
+func (c congestedCluster) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Grant) error {
 	time.Sleep(10 * time.Second)
 	stored := min(len(writes), 50)
 	for i := stored; i < len(writes); i++ {

@@ -30,7 +30,7 @@ func (f *replica) Transact(_ context.Context, transaction txn.Request) (txn.Resu
 }
 
 // ReadLog implements kv.Transactions. It has a put and a delete.
-func (f *replica) ReadLog(context.Context, string, *budget.Share) (txn.LogPage, error) {
+func (f *replica) ReadLog(context.Context, string, *budget.Grant) (txn.LogPage, error) {
 	put := vclock.Object{Siblings: []vclock.Sibling{{Value: []byte("1"), ContentType: vclock.TypeJSON}}}
 	writes := []txn.LoggedWrite{{Key: ring.NewKey("a", "put"), Object: put}, {Key: ring.NewKey("a", "deleted")}}
 	return txn.LogPage{Transactions: [][]txn.LoggedWrite{writes}}, nil

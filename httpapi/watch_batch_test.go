@@ -26,7 +26,7 @@ type partialBatches struct {
 	largest atomic.Int64 // number of reads in a batch
 }
 
-func (p *partialBatches) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error {
+func (p *partialBatches) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Grant) error {
 	if len(reads) > 0 {
 		reads[len(reads)-1].Err = request.MemoryError()
 		p.largest.Store(max(p.largest.Load(), int64(len(reads))))

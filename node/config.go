@@ -3,7 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -17,7 +16,6 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/internal/logqueue"
-	"github.com/rondodb/rondo/internal/sysmem"
 	"github.com/rondodb/rondo/node/provision"
 	"github.com/rondodb/rondo/ring"
 )
@@ -59,6 +57,7 @@ type Config struct {
 
 	Partitions int   // a power of two; fixed when the cluster is created
 	MaxValue   int64 // maximum size of a value, in bytes
+	Memory     int64 // bytes of memory for which the node is sized; 0 = automatic
 	Cache      int64 // maximum size of the object cache, in bytes; 0 = automatic
 	Reserve    int64 // bytes of disk space that client writes must leave free; 0 = automatic
 	HintLimit  int64 // maximum bytes of hints per target node; 0 = automatic
@@ -222,31 +221,13 @@ func (c *Config) applyDefaults() error {
 		}
 		c.Name = host
 	}
-	if c.Cache == 0 {
-		c.Cache = autoCacheSize(sysmem.Limit())
+	if err := c.planMemory(); err != nil {
+		return err
 	}
-	c.Cache = max(c.Cache, minCache)
 	if c.machine.now == nil {
 		c.machine = realMachine()
 	}
 	return nil
-}
-
-// autoCacheSize returns the default size of the object cache, in whole MiB, for a machine or
-// container with that many bytes of memory.
-//
-// An eighth leaves room for table indexes, which may take four times as much, and for the page
-// cache. It also lets five nodes share a laptop, and the largest request fit into 1 GiB.
-func autoCacheSize(memory int64) int64 {
-	const (
-		mebibyte = 1 << 20
-		fallback = 128 * mebibyte
-		largest  = min(1<<40, math.MaxInt/4) // what the store accepts, and a 32-bit process can map
-	)
-	if memory == sysmem.Unknown {
-		return fallback
-	}
-	return min(memory/8, largest) / mebibyte * mebibyte
 }
 
 // validateAddresses checks the listen and seed addresses. It refuses to expose a node without a

@@ -72,7 +72,7 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 
 // limits returns all counted limits of the node, which docs/operations/limits.md must list.
 func (in *instance) limits() []budget.Metered {
-	return slices.Concat(in.api.Limits(), in.coordinator.Limits(), in.transactions.Limits(), in.server.Limits())
+	return slices.Concat(in.api.Limits(), in.coordinator.Limits(), in.transactions.Limits(), in.memory.All())
 }
 
 var instanceMetrics = metrics.Table[*instance]{

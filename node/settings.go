@@ -315,11 +315,19 @@ func (c *Config) settings() []Setting {
 			value:       enumValue(&c.Pipelines, "direct", "proxied", "off"),
 		},
 		{
+			Name:        "memory",
+			Group:       groupStorage,
+			Placeholder: "SIZE",
+			Default:     "auto",
+			Help:        "memory of the node, from which it sizes its cache and admits requests; set it if other programs share the machine (auto: the memory of the machine or container)",
+			value:       sizeValue(&c.Memory),
+		},
+		{
 			Name:        "cache",
 			Group:       groupStorage,
 			Placeholder: "SIZE",
 			Default:     "auto",
-			Help:        "maximum size of the object cache; with large data sets, table indexes use up to four times as much memory (auto: an eighth of the memory of the machine or container)",
+			Help:        "maximum size of the object cache; with large data sets, table indexes use up to four times as much memory (auto: an eighth of --memory)",
 			value:       sizeValue(&c.Cache),
 		},
 		{

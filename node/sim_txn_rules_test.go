@@ -139,7 +139,7 @@ func (r tappedRegisters) SwapSlot(_ context.Context, key ring.Key, revision uint
 }
 
 // ReadAll reads one key after the other.
-func (r tappedRegisters) ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Share) (objects []vclock.Object, _ *request.Error) {
+func (r tappedRegisters) ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Grant) (objects []vclock.Object, _ *request.Error) {
 	for _, key := range keys {
 		e := r.tap.send("read", key, func() *request.Error {
 			read, e := r.Registers.ReadAll(ctx, []ring.Key{key}, waitUntil, memory)

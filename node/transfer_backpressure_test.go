@@ -80,7 +80,7 @@ func TestTransfersWaitOutBackpressure(t *testing.T) {
 func TestWaitingImportDoesNotEvictItself(t *testing.T) {
 	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
 		engine := a.refusedEngine(http.StatusServiceUnavailable, overloadedProblem)
-		engine.Memory = budget.NewPool("import_memory", 1)
+		engine.Memory = budget.NewStage("import_memory", 1)
 		engine.Evict = func() { t.Error("the import was evicted") }
 		padding := strings.Repeat(" ", 2<<20)
 		err := a.importWith(engine, time.Hour, fmt.Sprintf(`{"key":"a",%s"value":1}`+"\n"+`{"key":"b",%[1]s"value":1}`, padding))

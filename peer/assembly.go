@@ -204,13 +204,9 @@ func (c *serverConn) dispatchWhenComplete(j *job, w *waitingRequest) {
 	}
 
 	// An ordinary request could wait for memory, so codeIncomplete asks the caller to resend it as one.
-	memory := s.smallBudget
-	if w.size() > readBuffer {
-		memory = s.largeBudget
-	}
-	j.memory = memory.NewShare()
+	j.memory = s.config.Memory.NewGrant("")
 	if w.size() > MaxFrame || !j.memory.TryGrow(int64(w.size())) {
-		reject(codeIncomplete, memory.Refusal().Error())
+		reject(codeIncomplete, j.memory.Refuse().Error())
 		return
 	}
 

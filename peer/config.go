@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/nodename"
 	"github.com/rondodb/rondo/ring"
@@ -38,7 +39,7 @@ type Handler interface {
 	WriteAll(from ring.NodeID, writes []message.Write)
 
 	// Call serves all other ops. It may block until ctx ends, and may keep the payload. For
-	// OpReadBatch and OpList, it must reserve the objects that it reads in budget.ShareOf(ctx).
+	// OpReadBatch and OpList, it must reserve the objects that it reads in budget.GrantOf(ctx).
 	Call(ctx context.Context, from ring.NodeID, ringVersion uint64, op Op, payload []byte) ([]byte, error)
 }
 
@@ -124,11 +125,11 @@ type Config struct {
 	Workers         int           // goroutines for reads from disk, and as many for writes; default 32
 	Queue           int           // reads that may wait for a worker, and as many writes or groups of writes; default 4096
 	CallWorkers     int           // goroutines for each queue of other calls, and the length of that queue; default 256
-	MaxInFlight     int64         // payload bytes of requests in flight, a quarter of it for small writes; default 512 MiB
+	Memory          *budget.Stage // for requests in flight, and the responses to reads of many keys; default 512 MiB
 	MaxUnidentified int           // connections that have not sent a hello yet; default 256
 
 	// Client copies the parts of multipart requests to other nodes. If it is nil, they get no copies.
-	// Incomplete requests and their parts may use half of MaxInFlight in addition.
+	// Incomplete requests and their parts may use half the size of Memory in addition.
 	Client *Client
 
 	// Backlog returns this node's compaction backlog, for each response. It must not block, and may be nil.
@@ -185,7 +186,7 @@ func (c *Config) validate() error {
 	setDefault(&c.Workers, 32)
 	setDefault(&c.Queue, 4096)
 	setDefault(&c.CallWorkers, 256)
-	setDefault(&c.MaxInFlight, 512<<20)
+	c.Memory = cmp.Or(c.Memory, budget.NewStage("replica_memory", 512<<20))
 	setDefault(&c.MaxUnidentified, 256)
 	if c.MaxPending > 1<<24 {
 		return fmt.Errorf("%d pending calls are too many: at most %d", c.MaxPending, 1<<24)

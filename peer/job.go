@@ -21,7 +21,7 @@ type job struct {
 	readMode   message.ReadMode // for OpRead
 	payload    []byte
 	buffer     []byte                     // holds a payload that the handler does not keep
-	memory     budget.Share               // the payload's share of Config.MaxInFlight
+	memory     budget.Grant               // of Config.Memory, for the payload
 	unfinished atomic.Bool                // no response has been sent yet
 	done       func(more bool, err error) // j.writeDone, bound once to avoid an allocation per write
 
@@ -100,16 +100,26 @@ func (j *job) run() {
 		if j.op.isLongPoll() {
 			parent = s.longPollCtx
 		}
-		if j.op == OpReadBatch || j.op == OpList {
-			memory := s.largeBudget.NewShare()
+		if j.op == OpReadBatch || j.op == OpList || j.memory.Held() > 0 {
+			memory := j.takeMemory()
 			defer memory.Release()
-			parent = budget.WithShare(parent, &memory)
+			parent = budget.WithGrant(parent, memory)
 		}
 		ctx, cancel := context.WithDeadline(parent, s.createdAt.Add(time.Duration(j.deadline)))
 		response, err := s.config.Handler.Call(ctx, c.from, j.ringVersion, j.op, j.payload)
 		cancel()
 		j.finish(func() { c.respond(j.header, nil, response, err, false) })
 	}
+}
+
+// takeMemory removes the grant from the job, because a context may outlive that.
+func (j *job) takeMemory() *budget.Grant {
+	memory := j.memory
+	j.memory = budget.Grant{}
+	if memory.Held() == 0 {
+		memory = j.server.config.Memory.NewGrant("")
+	}
+	return &memory
 }
 
 // runWrites serves a group of writes. Each has its own deadline and response.

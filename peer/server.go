@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/preauth"
 	"github.com/rondodb/rondo/internal/rawtcp"
@@ -47,8 +46,6 @@ type Server struct {
 	listener     net.Listener   // nil before Open
 	running      sync.WaitGroup // acceptLoop, watchdogLoop, the connections, long polls and incomplete requests
 	pools        [numQueues]*workerPool
-	smallBudget  *budget.Budget // memory for writes that fit into a connection's read buffer
-	largeBudget  *budget.Budget // memory for requests that do not, and for reads of many keys
 	jobs         sync.Pool      // of *job
 	unidentified *preauth.Conns // connections without a successful hello yet
 	assembly     assembly       // of multipart requests
@@ -89,13 +86,11 @@ func NewServer(config Config) (*Server, error) {
 		config:         config,
 		createdAt:      time.Now(),
 		drained:        make(chan struct{}, 1),
-		smallBudget:    budget.New("peer_small_memory", config.MaxInFlight/4),
-		largeBudget:    budget.New("peer_large_memory", config.MaxInFlight*3/4),
 		conns:          map[net.Conn]*serverConn{},
 		sessions:       map[session]*serverConn{},
 		loggedWarnings: map[string]struct{}{},
 		unidentified:   preauth.New(config.MaxUnidentified),
-		assembly:       assembly{limit: config.MaxInFlight / 2, slots: map[PartID]*partSlot{}},
+		assembly:       assembly{limit: config.Memory.Size() / 2, slots: map[PartID]*partSlot{}},
 	}
 	for i := range s.pools {
 		s.pools[i] = newWorkerPool(config.CallWorkers, config.CallWorkers)
@@ -434,7 +429,6 @@ func (s *Server) Close() error {
 	}
 
 	s.cancel()
-	s.largeBudget.Close()
 	s.mu.Lock()
 	s.unidentified.Close()
 	for nc, c := range s.conns {
@@ -451,6 +445,3 @@ func (s *Server) Close() error {
 	}
 	return err
 }
-
-// Limits returns the memory budgets for requests, for metrics.
-func (s *Server) Limits() []budget.Metered { return []budget.Metered{s.smallBudget, s.largeBudget} }

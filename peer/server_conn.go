@@ -34,7 +34,7 @@ type serverConn struct {
 
 	// Used only by the reader goroutine.
 	receivedAt int64        // when the last bytes arrived, on the server's clock
-	memory     budget.Share // reserved for the request being read
+	memory     budget.Grant // reserved for the request being read
 	writes     []*job       // read, but not dispatched yet
 	writeBytes int          // of their payloads
 
@@ -57,16 +57,16 @@ func (c *serverConn) Read(p []byte) (int, error) {
 // deadline.
 func (c *serverConn) reserveMemory(n int) error {
 	c.wakeWriter()
-	if c.memory.Taken == 0 {
-		c.memory = c.server.largeBudget.NewShare()
+	if c.memory.Held() == 0 {
+		c.memory = c.server.config.Memory.NewGrant("")
 		c.readDeadline.Store(c.now() + int64(largeRequestTimeout))
 	}
 	waitStart := c.now()
 	c.waitingForMemory.Store(true)
-	ok := c.memory.GrowBlocking(int64(n))
+	err := c.memory.Add(c.server.ctx, int64(n)-c.memory.Held())
 	c.readDeadline.Add(c.now() - waitStart)
 	c.waitingForMemory.Store(false)
-	if !ok {
+	if err != nil {
 		return errClosed
 	}
 	return nil
@@ -193,9 +193,9 @@ func (c *serverConn) handleWrite(f frame, deadline int64) error {
 	// A large frame has its memory already. A small write is rejected instead of waiting for memory,
 	// so that it never blocks the requests behind it.
 	if !f.owned {
-		c.memory = c.server.smallBudget.NewShare()
+		c.memory = c.server.config.Memory.NewGrant("")
 		if !c.memory.TryGrow(int64(len(object))) {
-			c.respondError(f.header, newRejectionError(codeOverloaded, c.server.smallBudget.Refusal().Error()), true)
+			c.respondError(f.header, newRejectionError(codeOverloaded, c.memory.Refuse().Error()), true)
 			return nil
 		}
 	}
@@ -230,10 +230,10 @@ func (c *serverConn) dispatchWrites() {
 }
 
 // takeReservation transfers the reservation of the request being read to the caller.
-func (c *serverConn) takeReservation() budget.Share {
-	share := c.memory
-	c.memory = budget.Share{}
-	return share
+func (c *serverConn) takeReservation() budget.Grant {
+	memory := c.memory
+	c.memory = budget.Grant{}
+	return memory
 }
 
 // dispatch submits a job, or rejects its requests if there is no room.

@@ -29,7 +29,7 @@ const (
 // together, and forwards the others with one message per owner. Writes that cannot be batched, for
 // example because the ring is changing, are performed singly. No write waits for another one, which
 // may be waiting for a stalled node.
-func (c *Coordinator) putBatch(ctx context.Context, writes []*Write, memory *budget.Share) {
+func (c *Coordinator) putBatch(ctx context.Context, writes []*Write, memory *budget.Grant) {
 	var wg sync.WaitGroup
 	// A semaphore instead of an errgroup, whose Go would block the caller and with it the batched
 	// writes.
@@ -93,20 +93,32 @@ func batchOverdueError() *request.Error {
 // coordinateBatch coordinates writes with one update of the local store and one message per
 // replica. It calls putSingly, possibly from several goroutines, for each write that it has not
 // started. The objects that the writes read first are charged to the request of memory or, if that is
-// nil, to Config.Memory.
-func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memory *budget.Share, putSingly func(*Write)) {
-	baseMemory := c.config.Memory.NewShare()
+// nil, to the coordinator's stage.
+func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memory *budget.Grant, putSingly func(*Write)) {
+	baseMemory := c.config.Memory.Coordinator.NewGrant(request.UserOf(ctx))
 	if memory != nil {
 		baseMemory = memory.NewSibling()
 	}
 	defer baseMemory.Release()
 
+	plans := c.planBatch(ctx, items, &baseMemory, putSingly)
+	size := 0
+	for _, p := range plans {
+		size += len(p.item.Value.Bytes)
+	}
+	diskMemory, err := c.reserveForDisk(ctx, size)
+	if err != nil {
+		for _, p := range plans {
+			putSingly(p.item)
+		}
+		return
+	}
+
 	var writes []batchedWrite
 	var updates []storage.Write // parallel to writes
-	size := 0
 	progress := &batchProgress{}
-	for _, p := range c.planBatch(ctx, items, &baseMemory, putSingly) {
-		w := c.newWrite(&p.writePlan)
+	for _, p := range plans {
+		w := c.newWrite(ctx, &p.writePlan)
 		w.version.Base = p.base
 		w.batch = progress
 		update, e := w.beginUpdate(&w.firstRound, w.createVersion)
@@ -117,15 +129,15 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 		}
 		writes = append(writes, batchedWrite{write: w, item: p.item})
 		updates = append(updates, storage.Write{Key: w.key, Update: update, Overwriter: &w.version})
-		size += len(p.item.Value.Bytes)
 	}
 	if len(writes) == 0 {
+		diskMemory.Release()
 		return
 	}
 
 	pending := slices.Clone(writes) // updateInSteps clears its slice
-	started := c.startDiskWork(size, func() { c.updateInSteps(ctx, pending, updates, progress) })
-	if !started {
+	err = c.startDiskWork(c.diskWork, diskMemory, func() { c.updateInSteps(ctx, pending, updates, progress) })
+	if err != nil {
 		for _, w := range writes {
 			w.firstRound.cohort.Leave()
 			w.release()
@@ -187,7 +199,7 @@ func (c *Coordinator) countForStep(updates []storage.Write) int {
 // completeInBatch waits for the quorum of a batched write, and stores the result in item.
 func (w *write) completeInBatch(ctx context.Context, item *Write, putSingly func(*Write)) {
 	ack, e := w.awaitQuorum(ctx, &w.firstRound)
-	if e != nil && e.Retry != request.NoRetry { // nothing was written
+	if e != nil && e.Retry != request.NoRetry || w.lacksMemory(e) { // nothing was written
 		w.release()
 		putSingly(item)
 		return
@@ -213,7 +225,7 @@ type batchPlan struct {
 
 // planBatch returns the writes that need only one more round, and calls putSingly for the others.
 // It reads the documents for writes in merge buckets, with one message per replica.
-func (c *Coordinator) planBatch(ctx context.Context, items []*Write, memory *budget.Share, putSingly func(*Write)) (plans []*batchPlan) {
+func (c *Coordinator) planBatch(ctx context.Context, items []*Write, memory *budget.Grant, putSingly func(*Write)) (plans []*batchPlan) {
 	var reads []*Read
 	awaitingRead := map[*Read]*batchPlan{}
 	for _, item := range items {
@@ -230,10 +242,10 @@ func (c *Coordinator) planBatch(ctx context.Context, items []*Write, memory *bud
 		}
 	}
 
-	limit := newResponseLimit(memory, api.MaxBatchBytes, budget.WaitDeadline(ctx))
+	limit := newResponseLimit(memory, api.MaxBatchBytes)
 	unresolved := c.tryBatchedReads(ctx, reads, limit, func(read *Read, current ReadResult) {
 		p := awaitingRead[read]
-		if limit.add(current.Object) != nil {
+		if limit.add(ctx, current.Object) != nil {
 			putSingly(p.item)
 			return
 		}

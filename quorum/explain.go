@@ -51,7 +51,7 @@ type ReplicaState struct {
 // every owner and pending owner, and the next alwaysListedFallbacks nodes of the preference list.
 // Nodes further down are listed only if they hold a hint. A replica that does not respond is part
 // of the result, and not an error. memory is charged for large objects before they are read; nil means no limit.
-func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.Share) (Explanation, error) {
+func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.Grant) (Explanation, error) {
 	if e := c.admitOperation(ctx, &c.listings); e != nil {
 		e.Outcome = ""
 		return Explanation{}, e
@@ -102,8 +102,8 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.
 	for i := range states {
 		bytes += int64(states[i].size)
 	}
-	if !memory.Grow(ctx, budget.WaitDeadline(ctx), bytes) {
-		e := request.MemoryError()
+	if err := memory.Grow(ctx, bytes); err != nil {
+		e := request.LimitError(err)
 		e.Outcome = ""
 		return Explanation{}, e
 	}

@@ -61,10 +61,7 @@ func (c *Coordinator) get(ctx context.Context, key ring.Key, options ReadOptions
 		askAll:         options.purpose == everyOwnerRead,
 		sessionBackoff: pacing.Backoff{Initial: 10 * time.Millisecond, Max: 200 * time.Millisecond},
 	}
-	var heldBefore int64
-	if options.Memory != nil {
-		heldBefore = options.Memory.Taken
-	}
+	heldBefore := options.Memory.Held()
 	c.retryUnderNewRing(ctx, func() (conflict ringConflict) {
 		result, conflict, e = r.run(ctx)
 		return conflict
@@ -73,10 +70,13 @@ func (c *Coordinator) get(ctx context.Context, key ring.Key, options ReadOptions
 	// The reservation was an upper bound, or the object has come from a shared repair or a leader.
 	bytes := int64(vclock.EncodedSize(result.Object)) - options.reservedByBatch
 	options.Memory.Shrink(max(heldBefore, bytes))
-	if e == nil && !options.Memory.TryGrow(bytes) {
-		return ReadResult{}, request.MemoryError()
+	if e == nil {
+		e = options.reserve(ctx, bytes)
 	}
-	return result, e
+	if e != nil {
+		return ReadResult{}, e
+	}
+	return result, nil
 }
 
 // read is the state of one get across its attempts. Most reads need only one attempt.
@@ -115,55 +115,50 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 		}
 
 		attempt := r.newAttempt(&t)
-		result, e := attempt.run(ctx)
+		outcome := attempt.run(ctx)
 		var first *firstReplies
-		if attempt.digestMismatch {
+		if outcome.kind == replicasDiffer {
 			first = &firstReplies{attempt.tally, attempt.results}
-			var retry bool
-			result, retry, e = r.c.joinReadRepair(ctx, &attempt)
-			if retry {
-				continue
-			}
+			outcome = r.c.joinReadRepair(ctx, &attempt)
 		}
 
-		switch {
-		case attempt.neededBytes > 0:
-			if e := r.reserve(ctx, attempt.neededBytes); e != nil {
-				return ReadResult{}, ringConflict{}, e
+		switch outcome.kind {
+		case needsMemory:
+			e = r.reserve(ctx, outcome.size)
+		case behindSession:
+			e = r.prepareSessionRetry(ctx, &attempt)
+		case replicasDiffer: // the shared repair has timed out, but this read still has time
+		case readSucceeded, readFailed:
+			switch {
+			case attempt.needsLeader(outcome.result.Object, outcome.err) && ctx.Err() == nil:
+				r.options.detach()
+				result, e := r.c.linearizable.readThroughLeader(ctx, r.key, r.options.waitUntil)
+				return result, ringConflict{}, e
+			case outcome.err != nil && ctx.Err() != nil:
+				return ReadResult{}, ringConflict{}, outcome.err
+			case outcome.err != nil:
+				return ReadResult{}, t.ringConflict(attempt.results, t.allReplicas()), outcome.err
+			case attempt.isValidUnderCurrentRing():
+				attempt.sampleRead(first, outcome.result.Object)
+				return outcome.result, ringConflict{}, nil
 			}
-		case attempt.needsLeader(result.Object, e) && ctx.Err() == nil:
-			r.options.detach()
-			result, e = r.c.linearizable.readThroughLeader(ctx, r.key, r.options.waitUntil)
-			return result, ringConflict{}, e
-		case e == nil && attempt.isValidUnderCurrentRing():
-			attempt.sampleRead(first, result.Object)
-			return result, ringConflict{}, nil
-		case e == nil: // the ring changed during the attempt, so the new owners must be asked too
-			r.c.config.Observer.Event(EventStaleLayout, 1)
-		case attempt.behindSession:
-			if e := r.prepareSessionRetry(ctx, &attempt); e != nil {
-				return ReadResult{}, ringConflict{}, e
-			}
-		case ctx.Err() != nil:
+			r.c.config.Observer.Event(EventStaleLayout, 1) // the ring has changed, so the new owners must be asked too
+		}
+		if e != nil {
 			return ReadResult{}, ringConflict{}, e
-		default:
-			return ReadResult{}, t.ringConflict(attempt.results, t.allReplicas()), e
 		}
 	}
 }
 
-// reserve waits for the memory of a large object, which the next attempt then reads.
+// reserve waits for the memory of an object, which the next attempt then reads.
 func (r *read) reserve(ctx context.Context, size int64) *request.Error {
 	options := &r.options
 	options.detach()
-	options.size = size
+	options.size = max(options.size, size)
 	if options.forWrite != nil {
 		return options.forWrite.reserveReplacedSize(ctx, size)
 	}
-	if !options.Memory.Grow(ctx, options.waitForMemoryUntil(ctx), size-options.reservedByBatch) {
-		return request.MemoryError()
-	}
-	return nil
+	return options.reserve(ctx, size-options.reservedByBatch)
 }
 
 // newAttempt returns the next attempt of the read.

@@ -36,7 +36,7 @@ type Linearizable struct {
 func newLinearizable(c *Coordinator) *Linearizable {
 	return &Linearizable{
 		c:             c,
-		lockQueues:    newLockQueues(),
+		lockQueues:    newLockQueues(c.config.Memory.Coordinator),
 		lockClock:     lockClock{value: min(version.Nanos(c.config.Now()), request.MaxTimestamp), setAt: time.Now()},
 		heldLeases:    heldLeases{byID: map[leaseID]*Lease{}},
 		grantedLeases: grantedLeases{byID: map[leaseID]*grantedLease{}},

@@ -230,7 +230,7 @@ func TestNoMemoryForRegister(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, key := newLinear(t, 3)
 		defer c.close()
-		node, memory := c.owners(key)[0], budget.New("test", 1<<20)
+		node, memory := c.owners(key)[0], budget.NewStage("test", 1<<20)
 		node.start(Config{Memory: memory})
 		memory.TryAcquire(900_000, 0)
 		_, err := node.coordinator.Put(t.Context(), key, text(strings.Repeat("x", 100_000)), WriteOptions{})

@@ -167,7 +167,8 @@ func (a *groupScanAttempt) run(ctx context.Context) *request.Error {
 
 	// Any further replica may be replacing the one that was asked for the objects.
 	sendWithObjects := func(i int) { a.send(ctx, i, true) }
-	err := a.collectReplies(ctx, a.progress, sendWithObjects, a.record)
+	record := func(reply groupReply) { a.record(ctx, reply) }
+	err := a.collectReplies(ctx, a.progress, sendWithObjects, record)
 	a.retainAbandoned()
 	switch {
 	case a.memoryErr != nil:
@@ -269,13 +270,13 @@ func (a *groupScanAttempt) send(ctx context.Context, i int, withObjects bool) {
 		c.tasks.run(scan)
 		return
 	}
-	if started := c.startDiskWork(0, scan); !started {
+	if c.startDiskWork(c.diskWork, nil, scan) != nil {
 		replies <- groupReply{index: i, err: health.ErrTooManyInFlight}
 	}
 }
 
 // record adds a reply to the attempt.
-func (a *groupScanAttempt) record(reply groupReply) {
+func (a *groupScanAttempt) record(ctx context.Context, reply groupReply) {
 	result := &a.results[reply.index]
 	result.took = reply.latency
 	result.err = reply.err
@@ -301,7 +302,7 @@ func (a *groupScanAttempt) record(reply groupReply) {
 	for i := range reply.response.Entries {
 		objectBytes += len(reply.response.Entries[i].Object)
 	}
-	a.memoryErr = a.source.chargeMemory(objectBytes)
+	a.memoryErr = a.source.chargeMemory(ctx, objectBytes)
 }
 
 // quorumError returns the error for an attempt without a quorum. cause is the context's error, or nil.

@@ -15,26 +15,36 @@ import (
 // report the sizes of small objects. A default page begins with 128 keys.
 const assumedObjectSize = 128 << 10
 
-// A key that is being read takes about 2 KiB, however small its value. So long pages take turns.
 const (
-	maxKeysInPages = 32_000 // of all pages of a node
-	shortPageKeys  = 128    // up to this many keys are not counted
+	// bytesPerPageKey is the memory of a key that is being read, however small its value.
+	bytesPerPageKey = 2 << 10
+
+	// shortPageKeys is how many keys of a page need no reservation. The limits on concurrent pages bound their total.
+	shortPageKeys = 128
 )
 
-// holdPageKeys waits until the page may decide about the keys of a scan. After a success, the caller must call release.
-func (p *pager) holdPageKeys(ctx context.Context, result scanResult) (release func(), _ *request.Error) {
+// reserveBookkeeping waits for the memory to decide about the keys of a scan. The caller must release it.
+func (p *pager) reserveBookkeeping(ctx context.Context, result scanResult) (*budget.Grant, *request.Error) {
 	var keys int64
 	for _, response := range result.responses {
 		keys = max(keys, int64(len(response.Entries)))
 	}
 	if keys <= shortPageKeys+1 { // a scan returns one entry beyond the page
-		return func() {}, nil
+		return nil, nil
 	}
-	release, err := p.c.pageKeys.Hold(ctx, p.memoryDeadline, request.UserOf(ctx), keys)
-	if err != nil {
+	memory := p.options.Memory.NewSibling()
+	if err := memory.Grow(ctx, keys*bytesPerPageKey); err != nil {
 		return nil, request.LimitError(err)
 	}
-	return release, nil
+	return &memory, nil
+}
+
+// reserve extends ListOptions.Memory to a total of bytes.
+func (p *pager) reserve(ctx context.Context, bytes int64) *request.Error {
+	if err := p.options.Memory.Grow(ctx, bytes); err != nil {
+		return request.LimitError(err)
+	}
+	return nil
 }
 
 // newRead returns the read of a key whose object may have size bytes, or 0 if that is unknown. The quorum is
@@ -56,7 +66,7 @@ func (p *pager) readKeys(ctx context.Context, reads []*Read) (done int, err *req
 		maxBytes += read.size // the caller has chosen these to fit, except for the last
 	}
 
-	p.c.readAll(ctx, reads, newResponseLimit(p.options.Memory, maxBytes, p.memoryDeadline))
+	p.c.readAll(ctx, reads, newResponseLimit(p.options.Memory, maxBytes))
 
 	for done < len(reads) && !errors.As(reads[done].Err, &err) {
 		done++

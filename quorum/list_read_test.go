@@ -146,10 +146,10 @@ func TestPagesOfMixedSizesStayWithinTheirMemory(t *testing.T) {
 					options.Limit = keys
 					options.MaxBytes = limits.page
 					for more := true; more; more = options.Cursor != "" {
-						memory := budget.New("test", int64(limits.memory))
-						other := memory.NewShare() // without it, a request may exceed the budget
+						memory := budget.NewStage("test", int64(limits.memory))
+						other := memory.NewGrant("") // without it, a request may exceed the budget
 						require.True(t, other.TryGrow(int64(limits.memory)/2+1))
-						own := memory.NewShare()
+						own := memory.NewGrant("")
 						options.Memory = &own
 						page, err := c.node(1).coordinator.List(t.Context(), "orders", options)
 						require.NoError(t, err)

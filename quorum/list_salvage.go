@@ -57,11 +57,11 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 	plan := s.assignToLiveOwners(layout, settings.N)
 	req := s.newScanRequest()
 	req.Page = &replica.PageQuery{Span: s.span, WithDigests: true, WithObjects: true, Salvage: true}
-	// The first object of a response may have any size, and cannot be left to a later read. A third of
-	// the budget limits how many such scans run at once.
+	// The first object of a response may have any size, and cannot be left to a later read. So the
+	// scan reserves at least two of the largest.
 	reserved := max(s.page.Size+len(plan.partitions)*replica.MaxScanBytes, 2*maxListBytes)
-	if !s.options.Memory.Grow(ctx, s.memoryDeadline, int64(reserved)) {
-		return scanResult{}, request.MemoryError()
+	if e := s.reserve(ctx, int64(reserved)); e != nil {
+		return scanResult{}, e
 	}
 	scans := s.scanner.sendAll(ctx, plan, req)
 	foundSurvivors := s.recordSurvivors(scans)
@@ -85,8 +85,8 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 		}
 	}
 	s.keptBytes = int64(size)
-	if !s.options.Memory.TryGrow(s.keptBytes) {
-		return scanResult{}, request.MemoryError()
+	if e := s.reserve(ctx, s.keptBytes); e != nil {
+		return scanResult{}, e
 	}
 	s.recordMissing(plan, scans, settings.N)
 

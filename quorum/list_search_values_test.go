@@ -101,17 +101,17 @@ func TestSearchOfLargeValues(t *testing.T) {
 			want = append(want, fmt.Sprintf("%04d", i))
 		}
 		putOrders(t, c, values...)
-		memory := budget.New("test", 1<<30)
+		memory := budget.NewStage("test", 1<<30)
 		o := ListOptions{By: "t", Is: []string{"1"}, Limit: 1000, Values: true}
 		var got []string
 		for range 40 {
-			share := memory.NewShare()
+			share := memory.NewGrant("")
 			o.Memory = &share
 			page, err := c.node(2).coordinator.List(t.Context(), "orders", o)
 			require.NoError(t, err)
 			assert.LessOrEqual(t, page.Size, maxListBytes+api.MaxBatchBytes)
 			const uncounted = 1 << 30 / 4096 // the last step of a reservation may be this small
-			assert.GreaterOrEqual(t, share.Taken+uncounted, int64(page.Size))
+			assert.GreaterOrEqual(t, share.Held()+uncounted, int64(page.Size))
 			share.Release()
 			got = append(got, page.Keys...)
 			o.Cursor = page.Cursor

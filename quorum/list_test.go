@@ -235,8 +235,8 @@ func TestListWithLittleMemory(t *testing.T) {
 			_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), large, WriteOptions{})
 			require.NoError(t, err)
 		}
-		memory := budget.New("test", 8*size)
-		others, own := memory.NewShare(), memory.NewShare()
+		memory := budget.NewStage("test", 8*size)
+		others, own := memory.NewGrant(""), memory.NewGrant("")
 		if !others.TryGrow(5 * size) {
 			t.Fatal("no memory")
 		}
@@ -263,11 +263,11 @@ func TestPageReadsOnlyTheValuesThatFit(t *testing.T) {
 		store.set(func() { store.cold = true })
 		for _, fitting := range []int{1, 6} {
 			store.gets.Store(0)
-			memory := budget.New("test", 100*size).NewShare()
+			memory := budget.NewStage("test", 100*size).NewGrant("")
 			page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 100, Values: true, MaxBytes: fitting * size, Memory: &memory})
 			require.NoError(t, err)
 			assert.Len(t, page.Keys, fitting)
-			assert.Less(t, memory.Taken, int64(2*fitting*size))
+			assert.Less(t, memory.Held(), int64(2*fitting*size))
 			assert.LessOrEqual(t, store.gets.Load(), int64(2*fitting), "objects read from disk")
 		}
 	})
@@ -279,7 +279,7 @@ func TestLargeKeyIsListed(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		mustWrite(t, c.node(1), ring.NewKey("b", "k"), text(strings.Repeat("x", 60_000)), WriteOptions{W: request.All})
-		memory := budget.New("test", 100_000).NewShare()
+		memory := budget.NewStage("test", 100_000).NewGrant("")
 		page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 10, Values: true, Memory: &memory})
 		require.NoError(t, err)
 		assert.Len(t, page.Keys, 1)

@@ -21,7 +21,10 @@ const (
 	maxWaitingLocks    = 1024
 	maxWaitingRequests = 192 // for single keys
 	maxWaitersPerKey   = 128 // and as many reads
-	maxWaitingBytes    = 16 << 20
+
+	// lockQueueUser holds the values of all waiters in the coordinator's stage. No single user can fill a stage,
+	// so the holders of the keys can always finish.
+	lockQueueUser = "(lock queues)"
 )
 
 // lockWaiter is a request in the queue of a locked key.
@@ -34,9 +37,9 @@ type lockWaiter struct {
 	// priority is the lock that a transaction wants. For any other request, only Began is set.
 	priority register.Lock
 
-	wake     pacing.Signal // notified when the waiter should look at the key again
-	reserved int64         // of lockQueues.bytes
-	hasLeft  atomic.Bool
+	wake    pacing.Signal // notified when the waiter should look at the key again
+	memory  budget.Grant  // for its value
+	hasLeft atomic.Bool
 
 	// answer is set for a read once the round of another request has provided its result.
 	answer atomic.Pointer[chosenVersion]
@@ -78,7 +81,7 @@ func (k *keyQueue) listFor(w *lockWaiter) *waiterList {
 type lockQueues struct {
 	locks    *budget.Limit
 	requests *budget.Limit
-	bytes    *budget.Budget
+	memory   *budget.Stage
 
 	waiters  atomic.Int64
 	busyKeys atomic.Int64 // the length of queues; while it is 0, writes need not take mu
@@ -87,11 +90,11 @@ type lockQueues struct {
 	queues map[ring.Key]*keyQueue // only of keys with a waiter or a turn
 }
 
-func newLockQueues() *lockQueues {
+func newLockQueues(memory *budget.Stage) *lockQueues {
 	return &lockQueues{
 		locks:    budget.NewDividedLimit("waiting_locks", maxWaitingLocks),
 		requests: budget.NewDividedLimit("waiting_requests", maxWaitingRequests),
-		bytes:    budget.New("lock_queue_memory", maxWaitingBytes),
+		memory:   memory,
 		queues:   map[ring.Key]*keyQueue{},
 	}
 }
@@ -137,15 +140,14 @@ func (q *lockQueues) join(w *lockWaiter) *request.Error {
 	if queue := q.queues[w.key]; queue != nil && len(*queue.listFor(w)) >= maxWaitersPerKey {
 		return QueueFullError(w.key, fmt.Sprintf("%d requests are already waiting for it", maxWaitersPerKey))
 	}
-	reserved, ok := q.bytes.TryAcquire(int64(w.size), 0)
-	if !ok {
-		return QueueFullError(w.key, q.bytes.Refusal().Error()+" on its leader")
+	w.memory = q.memory.NewGrant(lockQueueUser)
+	if !w.memory.TryGrow(int64(w.size)) {
+		return QueueFullError(w.key, q.memory.Refuse().Error()+" on its leader")
 	}
 	if err := q.placesFor(w).TryAcquire(w.user, 1); err != nil {
-		q.bytes.Release(reserved)
+		w.memory.Release()
 		return QueueFullError(w.key, err.Error()+" on its leader")
 	}
-	w.reserved = reserved
 	q.waiters.Add(1)
 
 	list := q.queueOf(w.key).listFor(w)
@@ -175,7 +177,7 @@ func (q *lockQueues) leave(w *lockWaiter) {
 	q.ifBusy(w.key, func(queue *keyQueue) {
 		q.waiters.Add(-1)
 		q.placesFor(w).Release(w.user, 1)
-		q.bytes.Release(w.reserved)
+		w.memory.Release()
 
 		list := queue.listFor(w)
 		position := slices.Index(*list, w)

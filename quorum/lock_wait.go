@@ -150,6 +150,7 @@ func (p *proposer) isAbandoned() bool {
 func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Error) {
 	c := p.c
 	waiter := p.newLockWaiter(ctx)
+	p.memory.Release() // the holder of the key may need it
 	if e := c.linearizable.lockQueues.join(waiter); e != nil {
 		c.linearizable.logBusyKey(p.key, c.linearizable.lockQueues.countWriters(p.key))
 		return api.Receipt{}, e
@@ -172,7 +173,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 			}
 		}
 		if answer := waiter.answer.Load(); answer != nil {
-			return p.adoptAnswer(answer)
+			return p.adoptAnswer(ctx, answer)
 		}
 		timeLeft := time.Until(p.options.register.waitUntil)
 		if timeLeft <= 0 {
@@ -200,12 +201,10 @@ func (p *proposer) tryProposeAgain(ctx context.Context) (api.Receipt, *request.E
 }
 
 // adoptAnswer completes a read with the result of another request's round.
-func (p *proposer) adoptAnswer(answer *chosenVersion) (api.Receipt, *request.Error) {
-	reserved, ok := p.lane().memory.TryAcquire(int64(len(answer.object)), p.reserved) // for the response
-	if !ok {
-		return api.Receipt{}, request.LimitError(p.lane().memory.Refusal())
+func (p *proposer) adoptAnswer(ctx context.Context, answer *chosenVersion) (api.Receipt, *request.Error) {
+	if err := p.memory.Grow(ctx, int64(len(answer.object))); err != nil { // for the response
+		return api.Receipt{}, request.LimitError(err)
 	}
-	p.reserved += reserved
 	p.object = answer.object
 	return answer.receipt, nil
 }

@@ -135,7 +135,7 @@ func TestReleaseHasReservedCapacity(t *testing.T) {
 		for _, c := range []*Coordinator{k.leader, k.other} {
 			c.writes.limit = budget.NewLimit("writes", 0)
 			c.locks.limit = budget.NewLimit("txn_locks", 0)
-			c.config.Memory = budget.New("test", 1)
+			c.config.Memory = budget.NewStage("test", 1)
 			c.config.Memory.TryAcquire(1, 0)
 			c.diskWork = c.config.Memory
 		}

@@ -510,14 +510,14 @@ func TestNoMemory(t *testing.T) {
 		defer c.close()
 		key := ring.NewKey("b", "k")
 		node := c.owners(key)[0]
-		memory := budget.New("test", 1<<20)
+		memory := budget.NewStage("test", 1<<20)
 		node.start(Config{Memory: memory})
 		put := func(v string) error {
 			_, err := node.coordinator.Put(t.Context(), key, text(v), WriteOptions{EmptyContext: true})
 			return err
 		}
 		get := func() error {
-			share := memory.NewShare()
+			share := memory.NewGrant("")
 			defer share.Release()
 			_, err := node.coordinator.Get(t.Context(), key, ReadOptions{Memory: &share})
 			return err

@@ -29,7 +29,7 @@ type readAttempt struct {
 	included tally.Set
 
 	// repairsItself makes the attempt fetch and repair differing objects. Other attempts stop with
-	// digestMismatch, and leave that to joinReadRepair.
+	// replicasDiffer, and leave that to joinReadRepair.
 	repairsItself bool
 
 	// These are copied from the read.
@@ -53,12 +53,34 @@ type readAttempt struct {
 	objectBytes int64 // size of the objects read
 	repaired    int   // replicas written by read repair
 
-	// These say how the attempt ended.
-	neededBytes    int64 // a replica has reported this size instead of its object, so the result is void
-	outOfMemory    bool  // ReadOptions.Memory could not hold the objects
-	digestMismatch bool  // the replicas differ, and the attempt does not repair them itself
-	behindSession  bool  // the session has seen versions that the replicas asked do not have
-	sessionLost    bool  // the session has seen versions that no node has any more
+	// neededBytes is set once a replica has reported this size instead of its object, or ReadOptions.Memory
+	// could not hold that much. The attempt is then void.
+	neededBytes int64
+}
+
+// readOutcome says how an attempt has ended.
+type readOutcome struct {
+	kind   outcomeKind
+	result ReadResult     // of readSucceeded
+	err    *request.Error // of readFailed
+	size   int64          // of needsMemory, in bytes
+}
+
+type outcomeKind uint8
+
+const (
+	readSucceeded  outcomeKind = iota
+	readFailed                 // there is no quorum, or the time is over
+	needsMemory                // the read must reserve memory for the object, and ask again
+	replicasDiffer             // the read must join a shared repair
+	behindSession              // the session has seen versions that the replicas asked do not have
+)
+
+func outcomeOf(result ReadResult, e *request.Error) readOutcome {
+	if e != nil {
+		return readOutcome{kind: readFailed, err: e}
+	}
+	return readOutcome{result: result}
 }
 
 func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt {
@@ -74,15 +96,14 @@ func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt
 	}
 }
 
-// run asks a quorum, merges the objects, and repairs stale replicas. If it sets digestMismatch, it
-// returns neither a result nor an error.
-func (a *readAttempt) run(ctx context.Context) (ReadResult, *request.Error) {
+// run asks a quorum, merges the objects, and repairs stale replicas.
+func (a *readAttempt) run(ctx context.Context) readOutcome {
 	a.start = time.Now()
 	a.ranking = a.c.rankForRead(&a.target, a.start, a.op)
 	a.ranking.restrictTo(a.candidates)
 	if a.target.need.Shortfall(a.ranking.usableSet) != 0 {
 		if e := a.c.checkQuorumReachable(&a.target, replica.ForRead); e != nil {
-			return ReadResult{}, e
+			return outcomeOf(ReadResult{}, e)
 		}
 	}
 	defer a.releaseTimer()
@@ -93,38 +114,59 @@ func (a *readAttempt) run(ctx context.Context) (ReadResult, *request.Error) {
 		a.options.yield()
 	}
 	for {
-		if e := a.awaitQuorum(ctx); e != nil || a.digestMismatch {
-			return ReadResult{}, e
+		e := a.awaitQuorum(ctx)
+		if e == nil && !a.mustStop() {
+			a.awaitFurtherReplicas(ctx)
 		}
-		if a.options.purpose == everyOwnerRead {
-			a.awaitEveryOwner(ctx)
-		}
-		if a.missingIncluded() != 0 {
-			a.awaitIncluded(ctx)
+		switch {
+		case a.neededBytes > 0:
+			return readOutcome{kind: needsMemory, size: a.neededBytes}
+		case e != nil:
+			return outcomeOf(ReadResult{}, e)
+		case a.tally.Verdict() == tally.NeedsFetch && !a.repairsItself:
+			return readOutcome{kind: replicasDiffer}
 		}
 
 		merged := a.tally.Merged()
 		if a.satisfiesSession(merged) {
 			if !a.repairsItself && !a.tally.ReplicasAgree() {
-				a.digestMismatch = true
-				return ReadResult{}, nil
+				return readOutcome{kind: replicasDiffer}
 			}
-			return a.repairAndRespond(ctx, merged)
+			return outcomeOf(a.repairAndRespond(ctx, merged))
 		}
 
 		if a.askAll {
 			a.askRemaining(ctx)
-			if a.awaitOneMoreObject(ctx) {
+			if a.awaitOneMoreObject(ctx) || a.neededBytes > 0 {
 				continue
 			}
 			allOwnersResponded := a.tally.ObjectKnown == a.target.allReplicas() && a.tally.Fallbacks == 0
-			if a.noHintsForKey && allOwnersResponded {
-				a.sessionLost = true
-				return a.repairAndRespond(ctx, a.tally.Merged())
+			if a.noHintsForKey && allOwnersResponded { // no node has the session's versions any more
+				result, e := a.repairAndRespond(ctx, a.tally.Merged())
+				result.Receipt.Lost = true
+				return outcomeOf(result, e)
 			}
 		}
-		a.behindSession = ctx.Err() == nil
-		return ReadResult{}, a.sessionError(ctx.Err())
+		if err := ctx.Err(); err != nil {
+			return outcomeOf(ReadResult{}, a.sessionError(err))
+		}
+		return readOutcome{kind: behindSession}
+	}
+}
+
+// mustStop reports whether further replies are of no use: the attempt lacks memory, or leaves differing
+// replicas to a shared repair.
+func (a *readAttempt) mustStop() bool {
+	return a.neededBytes > 0 || !a.repairsItself && a.tally.Verdict() == tally.NeedsFetch
+}
+
+// awaitFurtherReplicas waits for the replicas that the read wants beyond its quorum.
+func (a *readAttempt) awaitFurtherReplicas(ctx context.Context) {
+	if a.options.purpose == everyOwnerRead {
+		a.awaitEveryOwner(ctx)
+	}
+	if a.missingIncluded() != 0 {
+		a.awaitIncluded(ctx)
 	}
 }
 
@@ -178,14 +220,12 @@ func (a *readAttempt) sendFirstRequests(ctx context.Context) {
 	}
 }
 
-// awaitQuorum waits until the objects of a quorum are known, or until it sets digestMismatch.
+// awaitQuorum waits until the objects of a quorum are known, or until the attempt must stop.
 func (a *readAttempt) awaitQuorum(ctx context.Context) *request.Error {
 	check := func() quorumProgress { return a.sendFollowUpRequests(ctx) }
 	send := func(i int) { a.askSpareReplica(ctx, i) }
 	err := a.collectReplies(ctx, check, send, a.recordReply)
 	switch {
-	case a.outOfMemory, a.neededBytes > 0:
-		return request.MemoryError()
 	case errors.Is(err, errNoQuorum):
 		return a.quorumError(nil)
 	case err != nil:
@@ -212,10 +252,7 @@ func (a *readAttempt) sendFollowUpRequests(ctx context.Context) quorumProgress {
 		verdict := a.tally.Verdict()
 		needsOwner := verdict == tally.Won && a.isAbsenceUnconfirmed()
 		switch {
-		case a.outOfMemory, a.neededBytes > 0, verdict == tally.Won && !needsOwner:
-			return quorumProgress{verdict: tally.Won}
-		case verdict == tally.NeedsFetch && !a.repairsItself:
-			a.digestMismatch = true
+		case verdict == tally.Won && !needsOwner, a.mustStop():
 			return quorumProgress{verdict: tally.Won}
 		case verdict == tally.NeedsFetch, needsOwner && a.tally.ReplicasToFetch() != 0:
 			a.fetchUnknownObjects(ctx)
@@ -382,7 +419,9 @@ func (a *readAttempt) recordReply(reply readReply) {
 			return
 		}
 		a.objectBytes += int64(len(reply.Object))
-		a.outOfMemory = !a.options.Memory.TryGrow(a.objectBytes - a.options.reservedByBatch)
+		if !a.options.Memory.TryGrow(a.objectBytes - a.options.reservedByBatch) {
+			a.neededBytes = max(a.neededBytes, a.objectBytes)
+		}
 	}
 	a.tally.RecordObject(i, reply.Digest, object, reply.StableTimestamp)
 }

@@ -14,16 +14,6 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-const (
-	// maxWriteBackBytes limits the merged objects that a node's read repairs are writing. Each is copied for every
-	// stale replica, and may be several times as large as what the read has reserved. A larger object is written alone.
-	maxWriteBackBytes = 32 << 20
-
-	// minWriteBackBytes is the size below which a repair is written without a reservation, and so does not queue
-	// behind large ones.
-	minWriteBackBytes = 16 << 10
-)
-
 // readRepairs coalesces the reads that repair a key, so that only one runs at a time. Many reads
 // may see a digest mismatch while a hot key is being written. If each of them fetched the whole
 // object and wrote it to the stale replicas, they would slow down that write, and even more reads
@@ -57,17 +47,15 @@ type readRepair struct {
 	// repair.
 	started bool
 
-	// done is closed when result and err are set.
-	done   chan struct{}
-	result ReadResult
-	err    *request.Error
+	// done is closed when outcome is set.
+	done    chan struct{}
+	outcome readOutcome
 }
 
-// joinReadRepair completes an attempt that has found a digest mismatch, with the result of a shared
-// read that repairs the key. That read first compares digests again, because usually a write was in
-// progress and has since arrived. retry is true if the shared read timed out while the caller still
-// has time.
-func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (result ReadResult, retry bool, e *request.Error) {
+// joinReadRepair completes an attempt whose replicas differ, with the outcome of a shared read that repairs
+// the key. That read first compares digests again, because usually a write was in progress and has since
+// arrived. The outcome is still replicasDiffer if the shared read timed out while the caller has time left.
+func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) readOutcome {
 	repair, isNew := c.enqueueReadRepair(ctx, a)
 	a.options.detach()
 	select {
@@ -76,27 +64,25 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 		if isNew { // the repair goes on, and is charged once however many reads have waited for it
 			retainUntilReplies(c, a.options.Memory, max(a.options.size, a.objectBytes), repair.done, 1)
 		}
-		return ReadResult{}, false, a.newError(api.CodeQuorumTimeout, ctx.Err(), a.failedReplicas(nil), "the replicas hold different versions, and read repair did not finish in time: try again, or use a longer timeout")
+		return outcomeOf(ReadResult{}, a.newError(api.CodeQuorumTimeout, ctx.Err(), a.failedReplicas(nil), "the replicas hold different versions, and read repair did not finish in time: try again, or use a longer timeout"))
 	}
 
 	a.tally = repair.attempt.tally
 	a.results = repair.attempt.results
-	a.neededBytes = max(a.neededBytes, repair.attempt.neededBytes)
-	if repair.err != nil {
-		copied := *repair.err // each caller modifies its own
-		retry = !isNew && copied.Code == api.CodeQuorumTimeout && ctx.Err() == nil
-		return ReadResult{}, retry, &copied
+	outcome := repair.outcome
+	if outcome.kind == readFailed {
+		if !isNew && outcome.err.Code == api.CodeQuorumTimeout && ctx.Err() == nil {
+			return readOutcome{kind: replicasDiffer}
+		}
+		outcome.err = new(*outcome.err) // each caller modifies its own
 	}
-
-	result = repair.result
+	if outcome.kind == readSucceeded && !a.satisfiesSession(outcome.result.Object) {
+		return readOutcome{kind: behindSession}
+	}
 	if !a.options.FullReceipt {
-		result.Receipt.Replicas = nil
+		outcome.result.Receipt.Replicas = nil
 	}
-	if !a.satisfiesSession(result.Object) {
-		a.behindSession = true
-		return ReadResult{}, false, a.sessionError(nil)
-	}
-	return result, false, nil
+	return outcome
 }
 
 // enqueueReadRepair returns a repair of the attempt's key that has not started yet. It creates one
@@ -143,7 +129,7 @@ func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRep
 
 	ctx, cancel := context.WithTimeout(request.WithUser(context.Background(), user), timeout)
 	defer cancel()
-	repair.result, repair.err = c.runRepairAttempt(ctx, &repair.attempt, key.size)
+	repair.outcome = c.runRepairAttempt(ctx, &repair.attempt, key.size)
 
 	c.readRepairs.mu.Lock()
 	if c.readRepairs.latest[key] == repair {
@@ -154,13 +140,11 @@ func (c *Coordinator) runReadRepair(key readRepairKey, repair, previous *readRep
 }
 
 // runRepairAttempt runs the attempt of a repair, once there is memory for a large object of the given size.
-func (c *Coordinator) runRepairAttempt(ctx context.Context, a *readAttempt, size int64) (ReadResult, *request.Error) {
-	if size > 0 {
-		reserved, e := awaitReplacedMemory(ctx, c.replacedMemory, &a.target, size)
-		if e != nil {
-			return ReadResult{}, e
-		}
-		defer c.replacedMemory.Release(reserved)
+func (c *Coordinator) runRepairAttempt(ctx context.Context, a *readAttempt, size int64) readOutcome {
+	memory := c.config.Memory.Coordinator.NewGrant(request.UserOf(ctx))
+	defer memory.Release()
+	if err := memory.Grow(ctx, replacedCopies(&a.target)*size); err != nil {
+		return outcomeOf(ReadResult{}, request.LimitError(err))
 	}
 	return a.run(ctx)
 }
@@ -191,12 +175,12 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 
 	a.options.detach()
 	size := vclock.EncodedSize(merged)
-	if !agreed && size >= minWriteBackBytes {
-		reserved := int64(min(size, maxWriteBackBytes))
-		if e := awaitMemory(ctx, a.c.writeBackMemory, reserved); e != nil {
-			return ReadResult{}, e
+	if !agreed && size >= minReservedBytes { // it may be several times as large as what the read has reserved
+		memory := a.c.config.Memory.Finish.NewGrant(request.UserOf(ctx))
+		defer memory.Release()
+		if err := memory.Grow(ctx, int64(size)); err != nil {
+			return ReadResult{}, request.LimitError(err)
 		}
-		defer a.c.writeBackMemory.Release(reserved)
 	}
 
 	// The replicas decide whether to discard siblings, because this node may have missed the end of last-write-wins.

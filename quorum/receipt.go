@@ -153,7 +153,6 @@ func (a *readAttempt) receipt() api.Receipt {
 	r.Replied = a.tally.CoveredOwnerCount()
 	r.Agreed = a.tally.ReplicasAgree()
 	r.Repaired = a.repaired
-	r.Lost = a.sessionLost
 	r.Fallbacks = (a.tally.ObjectKnown & a.tally.Fallbacks).Count()
 	if a.options.FullReceipt {
 		r.Replicas = a.target.replicaReceipts(a.results, a.tally.ObjectKnown, 0)

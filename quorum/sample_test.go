@@ -81,7 +81,7 @@ func TestCheckReservesAValueThatTheReadHasMissed(t *testing.T) {
 			mustMerge(t, node, key, large)
 			node.store.set(func() { node.store.cold = true })
 		}
-		memory := budget.New("request_memory", readMemoryLimit)
+		memory := budget.NewStage("request_memory", readMemoryLimit)
 		stale.coordinator.config.Memory = memory
 
 		taken, _ := memory.TryAcquire(readMemoryLimit, 0)

@@ -5,9 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/rondodb/rondo/internal/budget"
-	"github.com/rondodb/rondo/peer/health"
 )
 
 // taskGroup counts operations and the work that outlives them, so that close can wait for all of
@@ -85,56 +82,6 @@ func (g *taskGroup) close() {
 		g.done()
 	}
 	<-g.finished
-}
-
-// Work that waits for the local disk is charged diskWorkCost bytes plus the size of its value, up
-// to maxDiskWork in total. This budget is separate from Config.Memory, so that large requests can
-// continue with the other owners while this disk stalls.
-const (
-	diskWorkCost = 32 << 10
-	maxDiskWork  = 96 << 20
-)
-
-// startDiskWork runs work, which may wait for the local disk, on another goroutine, so that the
-// request can time out independently. It returns false if too much disk work is already waiting.
-func (c *Coordinator) startDiskWork(size int, work func()) bool {
-	return c.startDiskWorkWithin(c.diskWork, size, work)
-}
-
-// startDiskWorkWithin is startDiskWork with the budget of a lane.
-func (c *Coordinator) startDiskWorkWithin(limit *budget.Budget, size int, work func()) bool {
-	reserved, ok := limit.TryAcquire(int64(diskWorkCost+size), 0)
-	if !ok {
-		return false
-	}
-	c.tasks.run(func() {
-		work()
-		limit.Release(reserved)
-	})
-	return true
-}
-
-// runDiskWork runs work like startDiskWork, and waits for its result until ctx ends.
-func runDiskWork[T any](ctx context.Context, c *Coordinator, work func() (T, error)) (zero T, _ error) {
-	type result struct {
-		value T
-		err   error
-	}
-	done := make(chan result, 1)
-	started := c.startDiskWork(0, func() {
-		value, err := work()
-		done <- result{value, err}
-	})
-	if !started {
-		return zero, health.ErrTooManyInFlight
-	}
-
-	select {
-	case r := <-done:
-		return r.value, r.err
-	case <-ctx.Done():
-		return zero, errNoResponse
-	}
 }
 
 // deadlineContext is a context with a deadline, but without a timer or cancellation. Messages to

@@ -99,7 +99,7 @@ func (r TxnRegisters) put(ctx context.Context, key ring.Key, value request.Value
 
 // ReadSlot reads a slot.
 func (r TxnRegisters) ReadSlot(ctx context.Context, key ring.Key) (object vclock.Object, e *request.Error) {
-	memory := r.c.finishMemory.NewShare()
+	memory := r.c.config.Memory.Coordinator.NewGrant("") // its repair would wait for the stage Finish
 	defer memory.Release()
 	e = r.c.runAdmitted(ctx, &r.c.finishes, func(ctx context.Context) *request.Error {
 		result, e := r.c.get(ctx, key, ReadOptions{Memory: &memory})
@@ -115,7 +115,7 @@ func (r TxnRegisters) ListSlots(ctx context.Context, bucket string, options List
 }
 
 // ReadAll reads keys like Coordinator.Batch, but fails if any of the reads does. waitUntil is as in LockOptions.
-func (r TxnRegisters) ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Share) (objects []vclock.Object, e *request.Error) {
+func (r TxnRegisters) ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Grant) (objects []vclock.Object, e *request.Error) {
 	reads := make([]*Read, len(keys))
 	for i, key := range keys {
 		reads[i] = &Read{Key: key, Options: ReadOptions{waitUntil: waitUntil}}

@@ -88,8 +88,8 @@ func (w *write) diskStalledError(outcome api.Outcome, cause error, consequence s
 }
 
 // diskQueueFullError returns the error of a write whose local update could not be queued.
-func (w *write) diskQueueFullError() *request.Error {
-	e := request.LimitError(w.lane().diskWork.Refusal())
+func diskQueueFullError(refusal error) *request.Error {
+	e := request.LimitError(refusal)
 	e.Retry = request.RetryOnOtherOwner
 	return e
 }

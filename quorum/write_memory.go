@@ -2,32 +2,48 @@ package quorum
 
 import (
 	"context"
+	"errors"
 
-	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
-// Some writes read the object that they replace, which may be far larger than their request. They reserve
-// memory for it first. Unlike with Config.Memory, they wait if there is none, because the writes of one
-// batch would otherwise refuse each other.
-const (
-	// maxReplacedBytes limits that memory on one node. A write that needs more runs alone.
-	maxReplacedBytes = 96 << 20
+// minReservedBytes is the size below which the copies of an object need no reservation. Batches may have thousands
+// of such writes and repairs in progress.
+const minReservedBytes = 16 << 10
 
-	// minReplacedBytes is the size below which an object needs no reservation. Batches may have thousands of
-	// such writes in progress.
-	minReplacedBytes = 16 << 10
-)
+// copiesOfWrite returns the memory of a write: its value once, and its object once for each replica.
+func copiesOfWrite(t *target, valueBytes, objectBytes int) int64 {
+	return int64(valueBytes + objectBytes*len(t.replicas))
+}
 
-// reserveReplaced waits until there is memory to read the key from all replicas, judging by the local one.
-// The write must not wait for another write until it has called releaseReplaced.
+// reserveCopies reserves the memory for a new object, without waiting.
+func (w *write) reserveCopies(objectBytes int) *request.Error {
+	needed := copiesOfWrite(w.target, len(w.version.Value.Bytes), objectBytes) - w.options.ReservedBytes
+	if w.memory.TryGrow(needed) {
+		return nil
+	}
+	w.neededMemory = needed
+	return request.LimitError(errNoMemoryForCopies)
+}
+
+var errNoMemoryForCopies = errors.New("the memory for the copies of writes is used up")
+
+// lacksMemory reports whether a write has failed only because of reserveCopies, and may start again.
+func (w *write) lacksMemory(e *request.Error) bool {
+	return e != nil && !w.abandoned && w.neededMemory > 0 && e.Code == api.CodeOverloaded && e.Outcome == api.NotApplied
+}
+
+// reserveReplaced waits until there is memory to read the key from all replicas, judging by the local one. That
+// object may be far larger than the request. The write must not wait for another write until it has called
+// releaseReplaced.
 func (w *write) reserveReplaced(ctx context.Context) *request.Error {
-	if w.replacedBytes > 0 {
+	if w.replacedSize > 0 {
 		return nil
 	}
 	size := w.storedSize(ctx)
-	if size < minReplacedBytes {
+	if size < minReservedBytes {
 		return nil
 	}
 	return w.reserveReplacedSize(ctx, int64(size))
@@ -50,69 +66,43 @@ func (p *proposer) localRegisterSize(ctx context.Context) int64 {
 func (p *proposer) reserveRegister(ctx context.Context, size int64) *request.Error {
 	options := &p.options.register
 	releasesLargeValue := options.step != nil && size >= message.SmallObject
-	if size < minReplacedBytes || options.finishesTxn && !releasesLargeValue {
+	if size < minReservedBytes || options.finishesTxn && !releasesLargeValue {
 		return nil
 	}
 	return p.reserveReplacedSize(ctx, size)
 }
 
 // reserveReplacedSize is reserveReplaced for an object of a known size, and replaces a smaller reservation.
-func (w *write) reserveReplacedSize(ctx context.Context, size int64) (e *request.Error) {
-	if w.replacedBytes >= replacedBytesFor(w.target, size) {
+func (w *write) reserveReplacedSize(ctx context.Context, size int64) *request.Error {
+	if w.replacedSize >= size {
 		return nil
 	}
 	w.releaseReplaced()
-	w.replacedBytes, e = awaitReplacedMemory(ctx, w.lane().replaced, w.target, size)
-	return e
-}
-
-// awaitReplacedMemory reserves the memory to read an object from all replicas, and to write it back. The
-// caller must release the bytes that it returns.
-func awaitReplacedMemory(ctx context.Context, memory *budget.Queue, t *target, size int64) (int64, *request.Error) {
-	bytes := replacedBytesFor(t, size)
-	if e := awaitMemory(ctx, memory, bytes); e != nil {
-		return 0, e
-	}
-	return bytes, nil
-}
-
-// awaitMemory waits for bytes of a queue, for half of the remaining time. Work that starts later would time out,
-// and a write would then have an unknown outcome. One that gives up here is not applied.
-func awaitMemory(ctx context.Context, memory *budget.Queue, bytes int64) *request.Error {
-	ctx, cancel := withHalfDeadline(ctx)
-	defer cancel()
-	if err := memory.Acquire(ctx, request.UserOf(ctx), bytes); err != nil {
+	w.replaced = w.memory.NewSibling()
+	if err := w.replaced.Grow(ctx, replacedCopies(w.target)*size); err != nil {
 		return request.LimitError(err)
 	}
+	w.replacedSize = size
 	return nil
-}
-
-func replacedBytesFor(t *target, size int64) int64 {
-	return min(size*replacedCopies(t), maxReplacedBytes)
 }
 
 // replacedCopies returns how often the old object is read: by each replica, and by the store to update it.
 func replacedCopies(t *target) int64 { return int64(len(t.replicas) + 1) }
 
-// reservedSize returns the size of the object for which the write has reserved memory.
-func (w *write) reservedSize() int64 { return w.replacedBytes / replacedCopies(w.target) }
-
 // read reads the write's key. The local replica may be stale, so the others can have a far larger object than
 // reserveReplaced has expected. They then report its size first, as for any read.
 func (w *write) read(ctx context.Context, options ReadOptions) (ReadResult, *request.Error) {
 	options.forWrite = w
-	if size := w.reservedSize(); size >= message.SmallObject {
-		options.size = size
+	if w.replacedSize >= message.SmallObject {
+		options.size = w.replacedSize
 	}
 	return w.c.get(ctx, w.key, options)
 }
 
 // releaseReplaced undoes reserveReplaced.
 func (w *write) releaseReplaced() {
-	if w.replacedBytes > 0 {
-		w.lane().replaced.Release(w.replacedBytes)
-		w.replacedBytes = 0
-	}
+	w.replaced.Release()
+	w.replacedSize = 0
 }
 
 // storedSize returns the size of the local object; see replica.Local.ReadSize. A fallback replica has only hints.

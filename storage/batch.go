@@ -111,7 +111,7 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 	for i, write := range locked {
 		// The size of an update is known only after it has run, so the batch is cut here.
 		isOverdue := i > 0 && time.Since(start) >= maxBatchDuration
-		holdsMemory := i > 0 && keyWrites[i-1].memory.bytes > 0 // so it must not wait for more
+		holdsMemory := i > 0 && keyWrites[i-1].memory.Held() > 0 // so it must not wait for more
 		if shared.stagedBytes >= maxBatchBytes || isOverdue || holdsMemory {
 			postponed = append(slices.Clone(locked[i:]), postponed...)
 			for _, write := range locked[i:] {

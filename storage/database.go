@@ -14,9 +14,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/cache"
@@ -53,9 +53,7 @@ type database struct {
 	cache   *cache.Cache
 	stripes [stripeCount]stripe
 
-	// These limit the large objects and hints that are in memory. See large_objects.go.
-	largeReads    *semaphore.Weighted
-	largeRewrites *semaphore.Weighted
+	memory *budget.Stage // see Config.Memory
 
 	// partitions is the partition count. It is 0 until all state that depends on it is loaded.
 	partitions atomic.Int64
@@ -78,19 +76,18 @@ type database struct {
 
 func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache, volume *diskReserve) *database {
 	return &database{
-		dir:           dir,
-		volume:        volume,
-		log:           cfg.Logger,
-		clock:         cfg.Now,
-		writeBuffer:   cfg.WriteBuffer,
-		slowScan:      cfg.SlowScan,
-		cache:         objectCache,
-		largeReads:    semaphore.NewWeighted(maxLargeObjectBytes),
-		largeRewrites: semaphore.NewWeighted(maxLargeObjectBytes),
-		failure:       failureState{reports: make(chan *BrokenError, 1)},
-		large:         largeBatches{written: pacing.NewSignal()},
-		refs:          newRefCount(),
-		closing:       make(chan struct{}),
+		dir:         dir,
+		volume:      volume,
+		log:         cfg.Logger,
+		clock:       cfg.Now,
+		writeBuffer: cfg.WriteBuffer,
+		slowScan:    cfg.SlowScan,
+		cache:       objectCache,
+		memory:      cfg.Memory,
+		failure:     failureState{reports: make(chan *BrokenError, 1)},
+		large:       largeBatches{written: pacing.NewSignal()},
+		refs:        newRefCount(),
+		closing:     make(chan struct{}),
 	}
 }
 
@@ -156,7 +153,7 @@ func (d *database) readMetadata(name string, size int) ([]byte, error) {
 
 // loadOutline returns the record of an object, without reading its large values. The result may point into value,
 // which may reuse buf. The caller holds the key's stripe. memory may be nil; afterwards it covers value.
-func (d *database) loadOutline(key ring.Key, dbKey, buf []byte, memory *reservation) (stored storedObject, value []byte, err error) {
+func (d *database) loadOutline(key ring.Key, dbKey, buf []byte, memory *budget.Grant) (stored storedObject, value []byte, err error) {
 	stored = storedObject{key: key, dbKey: dbKey}
 	value, cached := d.cache.Get(buf[:0], key.Token, dbKey)
 	if cached && len(value) <= record.DigestLen {
@@ -175,7 +172,7 @@ func (d *database) loadOutline(key ring.Key, dbKey, buf []byte, memory *reservat
 	d.reserveLookup(memory, key.Token)
 	stored, value, err = d.readStored(d.DB, key, dbKey)
 	if len(value) < largeObject {
-		memory.resize(0)
+		memory.Release()
 	}
 	if value == nil {
 		value = buf[:0]

@@ -123,9 +123,9 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 	if err := h.groups.checkGeneration(key.Bucket); err != nil {
 		return fmt.Errorf("store hint: %w", err)
 	}
-	memory := reservation{limit: h.db.largeRewrites}
-	memory.resize(h.sizeToReserve(key))
-	defer memory.resize(0)
+	memory := h.db.memory.NewGrant(writesUser)
+	reserveObject(&memory, h.sizeToReserve(key))
+	defer memory.Release()
 	old, oldHint, err := h.db.readStored(h.db.DB, key, dbKey)
 	if err != nil {
 		return err
@@ -223,9 +223,9 @@ func (h *HintStore) MergedHintedObject(key ring.Key) (object []byte, digest uint
 		return nil, 0, ErrClosed
 	}
 	defer h.db.refs.release()
-	memory := reservation{limit: h.db.largeReads}
-	memory.resize(h.sizeToReserve(key))
-	defer memory.resize(0)
+	memory := h.db.memory.NewGrant(readsUser)
+	reserveObject(&memory, h.sizeToReserve(key))
+	defer memory.Release()
 
 	merged, err := h.mergeHintedObjects(key)
 	if err != nil || merged.Empty() {

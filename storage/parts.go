@@ -9,6 +9,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
@@ -108,12 +109,12 @@ func (d *database) wholeObject(reader dbReader, stored *storedObject) (vclock.Ob
 
 // readWhole returns a record as it would be if it were not split, or nil if it does not exist. The caller need not
 // hold the key's stripe, and owns the bytes. memory may be nil; it is resized for a split object.
-func (d *database) readWhole(key ring.Key, dbKey []byte, memory *reservation) ([]byte, error) {
+func (d *database) readWhole(key ring.Key, dbKey []byte, memory *budget.Grant) ([]byte, error) {
 	stored, value, err := d.readStored(d.DB, key, dbKey)
 	if err != nil || !stored.IsSplit() {
 		return value, err
 	}
-	memory.resize(stored.Size)
+	reserveObject(memory, stored.Size)
 
 	// A write could delete the parts of that record, so read it again together with them.
 	snapshot, err := d.GetSnapshot()

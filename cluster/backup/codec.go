@@ -54,7 +54,7 @@ func decompress(ctx context.Context, decoder *zstd.Decoder, file File, compresse
 		return nil, &FileError{File: file.path(), Err: zstd.ErrDecoderSizeExceeded}
 	}
 	size := int64(header.FrameContentSize) + undeclaredSize
-	if err := budget.ReservationOf(ctx).Add(ctx, textCopies*size); err != nil {
+	if err := budget.GrantOf(ctx).Add(ctx, textCopies*size); err != nil {
 		return nil, err
 	}
 	text, err := decoder.DecodeAll(compressed, make([]byte, 0, size))
@@ -65,10 +65,10 @@ func decompress(ctx context.Context, decoder *zstd.Decoder, file File, compresse
 }
 
 // decodeFile reads, verifies, decrypts and decompresses a data file. It adds the memory for each step to
-// the reservation of ctx beforehand.
+// the grant of ctx beforehand.
 func (c codec) decodeFile(ctx context.Context, s store.Store, file File) ([]byte, error) {
 	const fileCopies = 2 // as read, and as decrypted
-	if err := budget.ReservationOf(ctx).Add(ctx, fileCopies*file.Size); err != nil {
+	if err := budget.GrantOf(ctx).Add(ctx, fileCopies*file.Size); err != nil {
 		return nil, err
 	}
 	compressed, err := readVerified(ctx, s, file)
@@ -91,7 +91,7 @@ func (c codec) readLines(ctx context.Context, s store.Store, file File) (lineSet
 		return nil, err
 	}
 	count := int64(bytes.Count(text, []byte("\n")))
-	if err := budget.ReservationOf(ctx).Add(ctx, lineOverhead*count); err != nil {
+	if err := budget.GrantOf(ctx).Add(ctx, lineOverhead*count); err != nil {
 		return nil, err
 	}
 	lines := lineSet{}

@@ -1,10 +1,10 @@
 package backup
 
-// A Writer or Reader reserves the memory of each range in a budget.Pool of its own, so small ranges are
-// processed concurrently, and large ones one at a time. Nothing else uses the pool, so no client can
+// A Writer or Reader reserves the memory of each range in a budget.Stage of its own, so small ranges are
+// processed concurrently, and large ones one at a time. Nothing else uses the stage, so no client can
 // make a job wait. All sizes are in bytes.
 const (
-	// rangeMemory is the size of that pool.
+	// rangeMemory is the size of that stage.
 	rangeMemory = 64 << 20
 
 	// textCopies is how often the text of a range is in memory. A backup has the lines, their concatenation

@@ -51,7 +51,7 @@ func TestLargeRangesAreProcessedOneAtATime(t *testing.T) {
 		w, err := l.NewWriter(t.Context(), Recipients{})
 		require.NoError(t, err)
 		w.rangeBits = 10
-		w.memory = budget.NewPool("test", size)
+		w.memory = budget.NewStage("test", size)
 		w.BeginBucket("b", api.DefaultBucket)
 		for i := range concurrency {
 			require.NoError(t, w.Add(t.Context(), fmt.Sprint(i), []api.Value{{Data: make([]byte, size)}}))
@@ -62,7 +62,7 @@ func TestLargeRangesAreProcessedOneAtATime(t *testing.T) {
 
 		r, err := NewReader(s, b, nil)
 		require.NoError(t, err)
-		r.memory = budget.NewPool("test", size)
+		r.memory = budget.NewStage("test", size)
 		assert.NoError(t, ForEachParallel(t.Context(), concurrency, r.RangesOfBucket(""), func(keyRange *Range) error {
 			return r.ForEachBatch(t.Context(), keyRange, func([]api.Object) error {
 				runAlone()
@@ -116,7 +116,7 @@ func TestWaitingRangeDoesNotBlockRunningUploads(t *testing.T) {
 			w, err := l.NewWriter(ctx, Recipients{})
 			require.NoError(t, err)
 			w.rangeBits = 10
-			w.memory = budget.NewPool("test", concurrency*textCopies*size+size)
+			w.memory = budget.NewStage("test", concurrency*textCopies*size+size)
 			w.BeginBucket("b", api.DefaultBucket)
 			value := api.Value{Data: bytes.Repeat([]byte(letter), size), ContentType: "text/plain"}
 			for i := range concurrency + 1 {

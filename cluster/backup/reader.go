@@ -25,7 +25,7 @@ type Reader struct {
 	store  store.Store
 	codec  codec
 	backup *Backup
-	memory *budget.Pool
+	memory *budget.Stage
 	redo   redoKeys
 }
 
@@ -45,7 +45,7 @@ func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error)
 	if err != nil {
 		return nil, err
 	}
-	reader := &Reader{store: s, codec: codec, backup: b, memory: budget.NewPool("backup_memory", rangeMemory)}
+	reader := &Reader{store: s, codec: codec, backup: b, memory: budget.NewStage("backup_memory", rangeMemory)}
 	reader.redo.loading = semaphore.NewWeighted(1)
 	return reader, nil
 }
@@ -73,9 +73,9 @@ func (r *Reader) ForEachBatch(ctx context.Context, keyRange *Range, process func
 	if err := r.redo.failures[keyRange]; err != nil {
 		return err
 	}
-	memory := r.memory.NewReservation(nil)
+	memory := r.memory.NewGrant("")
 	defer memory.Release()
-	lines, err := r.readCurrentLines(budget.WithReservation(ctx, memory), keyRange)
+	lines, err := r.readCurrentLines(budget.WithGrant(ctx, &memory), keyRange)
 	if err != nil {
 		return err
 	}

@@ -76,8 +76,8 @@ func (r *Reader) loadRedoKeys(ctx context.Context) error {
 		if !keyRange.Redo {
 			continue
 		}
-		memory := r.memory.NewReservation(nil)
-		lines, err := r.codec.readRange(budget.WithReservation(ctx, memory), r.store, keyRange)
+		memory := r.memory.NewGrant("")
+		lines, err := r.codec.readRange(budget.WithGrant(ctx, &memory), r.store, keyRange)
 		memory.Release()
 		if errors.As(err, new(*FileError)) {
 			r.redo.failures[keyRange] = err

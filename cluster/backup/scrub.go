@@ -184,9 +184,9 @@ func (l *Location) findDamage(ctx context.Context, files []File, share map[File]
 func (l *Location) verifyFiles(ctx context.Context, files []File) (map[File]*FileError, error) {
 	failed := map[File]*FileError{}
 	var mu sync.Mutex // guards failed
-	pool := budget.NewPool("backup_memory", rangeMemory)
+	stage := budget.NewStage("backup_memory", rangeMemory)
 	err := ForEachParallel(ctx, concurrency, files, func(file File) error {
-		memory := pool.NewReservation(nil)
+		memory := stage.NewGrant("")
 		defer memory.Release()
 		if err := memory.Add(ctx, file.Size); err != nil {
 			return err

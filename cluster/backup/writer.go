@@ -77,7 +77,7 @@ type Writer struct {
 
 	// The ranges that have ended. Each belongs to its goroutine in uploads until that returns.
 	ranges     []*Range
-	memory     *budget.Pool
+	memory     *budget.Stage
 	uploads    *errgroup.Group
 	uploadsCtx context.Context // ends with the first error of uploads as its cause
 }
@@ -110,7 +110,7 @@ func (l *Location) NewWriter(ctx context.Context, recipients Recipients) (*Write
 		codec:      codec,
 		recipients: recipients,
 		rangeBits:  rangeBits,
-		memory:     budget.NewPool("backup_memory", rangeMemory),
+		memory:     budget.NewStage("backup_memory", rangeMemory),
 		backup: Backup{
 			Format:    manifestFormat,
 			Cluster:   l.lineage.Cluster,
@@ -321,8 +321,8 @@ func (w *Writer) endAndUploadRange(ctx context.Context, endHash uint64) error {
 	entries := w.entries
 	w.ranges = append(w.ranges, r)
 
-	memory := w.memory.NewReservation(nil)
-	ctx = budget.WithReservation(ctx, memory) // for reading the previous version of the range
+	memory := w.memory.NewGrant("")
+	ctx = budget.WithGrant(ctx, &memory) // for reading the previous version of the range
 	reserved := make(chan struct{})
 	uploaded := make(chan struct{})
 	w.uploads.Go(func() error {

@@ -35,15 +35,22 @@ type Engine struct {
 	// InNode is set if operations share the memory of a node. They then read ahead less.
 	InNode bool
 
-	// Memory is the pool for pages and long lines, if several operations share one. Evict must then end
-	// the operation; see budget.Pool.NewReservation.
-	Memory *budget.Pool
+	// Memory is the stage for pages and long lines, if several operations share one. Evict must then end
+	// the operation; see budget.Stage.NewEvictableGrant.
+	Memory *budget.Stage
 	Evict  func()
 
 	// PageReads, unless nil, limits how many of those operations request a page at the same time. Memory
 	// cannot do that, because a page has no size until its values have been read.
 	PageReads *semaphore.Weighted
 }
+
+// Exports and imports are two users of Engine.Memory. An export that is piped into an import could otherwise hold
+// what the import waits for.
+const (
+	exportsUser = "exports"
+	importsUser = "imports"
+)
 
 func (e Engine) now() time.Time {
 	if e.Now == nil {

@@ -29,6 +29,7 @@ const (
 	roundWithoutCheckpoint = 10 * time.Second       // otherwise; each round ends by waiting for all requests
 	maxBatchDelay          = 200 * time.Millisecond // after this time, a partial batch of a slow input is sent
 	maxBufferedBytes       = 128 << 20              // of all lines in memory; one longer line may be added
+	minBufferStep          = 16 << 10               // a batch reserves at least this much of that at a time
 	maxBatchLines          = 500                    // lines in one request
 	maxBatchBytes          = input.LargeRecord      // approximate size of a request; longer lines get their own
 	maxRoundKeyBytes       = 4 << 20                // a round also ends when batchSender.latest has this size
@@ -88,8 +89,8 @@ type ImportProgress struct {
 type Import struct {
 	engine  Engine
 	options ImportOptions
-	budget  *budget.Budget // limits the memory of records that are not stored yet
-	dryRun  *dryRun        // nil if it writes
+	budget  *budget.Stage // limits the memory of records that are not stored yet
+	dryRun  *dryRun       // nil if it writes
 
 	// These belong to the goroutine of Run.
 	input        sourceReader
@@ -150,7 +151,7 @@ func (e Engine) NewImport(sources Sources, options ImportOptions) *Import {
 	im := &Import{
 		engine:     e,
 		options:    options,
-		budget:     budget.New("import_buffer", buffered),
+		budget:     budget.NewStage("import_buffer", buffered),
 		input:      sourceReader{sources: sources, options: reading},
 		seen:       newKeySet(options.TempDir),
 		checkpoint: Checkpoint{Options: options.describe()},
@@ -250,7 +251,7 @@ func (im *Import) advanceCheckpoint() error {
 
 // readRecord returns the next record, which may be invalid or a repeat. The caller must release its memory.
 func (im *Import) readRecord(ctx context.Context) (record, error) {
-	memory := im.engine.Memory.NewReservation(im.engine.Evict)
+	memory := im.engine.Memory.NewEvictableGrant(importsUser, im.engine.Evict)
 	rec, err := im.input.next(ctx, memory)
 	if err == nil && rec.fault == nil {
 		err = im.checkForRepeat(&rec)
@@ -324,10 +325,10 @@ func (im *Import) importRound(ctx context.Context) (readErr, err error) {
 			continue
 		}
 
-		hasOverdraft := rec.memory.HasOverdraft()
+		holdsMuch := rec.memory != nil && rec.memory.Held() >= im.engine.Memory.Size()/4
 		sender.add(rec)
-		if hasOverdraft {
-			break // if the next line queued for it during a slow write, the import would evict itself
+		if holdsMuch {
+			break // if the next line waited for it during a slow write, the import would evict itself
 		}
 	}
 	return nil, sender.wait()

@@ -28,7 +28,7 @@ type record struct {
 	isRepeat  bool  // an earlier record has its key, and counts as the imported one
 	unbatched bool  // a batch with this record was rejected, so it is sent alone
 
-	memory *budget.Reservation // empty unless the line is too long for a batch
+	memory *budget.Grant // empty unless the line is too long for a batch
 }
 
 // needsOwnRequest reports whether the line cannot be part of a batch.
@@ -57,7 +57,8 @@ type batchSender struct {
 // batch is the records of one request.
 type batch struct {
 	records []record
-	size    int64           // memory that it has acquired from the budget
+	size    int64           // of the records that were added, in bytes
+	memory  budget.Grant    // of Import.budget
 	timer   *time.Timer     // sends it if the input is slow
 	after   []chan struct{} // done of the earlier batches that have one of its keys
 	done    chan struct{}   // closed when it is stored or has failed
@@ -87,11 +88,14 @@ func (b *batchSender) add(rec record) {
 	if isFull || rec.needsOwnRequest() {
 		b.sendPending()
 	}
-	b.importer.budget.Acquire(rec.Size, 0)
 	if b.pending == nil {
-		b.pending = &batch{done: make(chan struct{}), timer: time.AfterFunc(maxBatchDelay, b.flush)}
+		b.pending = &batch{done: make(chan struct{}), memory: b.importer.budget.NewGrant("")}
+		b.pending.timer = time.AfterFunc(maxBatchDelay, b.flush)
 	}
 	pending := b.pending
+	if missing := pending.size + rec.Size - pending.memory.Held(); missing > 0 {
+		_ = pending.memory.Add(context.Background(), max(missing, minBufferStep)) // fails only if the context ends
+	}
 	pending.size += rec.Size
 
 	if earlier.done == pending.done {
@@ -135,7 +139,7 @@ func (b *batchSender) sendPending() {
 			for i := range sent.records {
 				sent.records[i].memory.Release()
 			}
-			b.importer.budget.Release(sent.size)
+			sent.memory.Release()
 			close(sent.done)
 		}()
 		for _, done := range sent.after {

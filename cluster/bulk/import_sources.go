@@ -67,7 +67,7 @@ func (r *sourceReader) counts() (lines, blank int64) {
 }
 
 // next returns the next record, which may be invalid, or io.EOF. memory is as for input.Reader.Next.
-func (r *sourceReader) next(ctx context.Context, memory *budget.Reservation) (record, error) {
+func (r *sourceReader) next(ctx context.Context, memory *budget.Grant) (record, error) {
 	for {
 		if r.reader == nil {
 			source, err := r.sources()

@@ -39,7 +39,7 @@ type fetchedPage struct {
 // forEachPage lists a bucket with a query from listQuery, and calls process for each page, in
 // order. Outside a node, it prefetches the next page while process runs.
 func (e Engine) forEachPage(ctx context.Context, retries retrier, bucket string, query url.Values, process func(*api.Page[api.Object]) error) error {
-	memory := e.Memory.NewReservation(e.Evict) // for the page that was fetched last
+	memory := e.Memory.NewEvictableGrant(exportsUser, e.Evict) // for the page that was fetched last
 	defer memory.Release()
 	var fetches sync.WaitGroup
 	defer fetches.Wait()
@@ -85,18 +85,17 @@ func (e Engine) forEachPage(ctx context.Context, retries retrier, bucket string,
 }
 
 // readPage requests the page at a cursor once. Its memory replaces that of the previous page.
-func (e Engine) readPage(ctx context.Context, bucket string, query url.Values, cursor string, memory *budget.Reservation) (*api.Page[api.Object], error) {
+func (e Engine) readPage(ctx context.Context, bucket string, query url.Values, cursor string, memory *budget.Grant) (*api.Page[api.Object], error) {
 	if cursor != "" {
 		query = maps.Clone(query)
 		query.Set("cursor", cursor)
 	}
 	memory.Release()
-	ctx = budget.WithReservation(ctx, memory)
+	ctx = budget.WithGrant(ctx, memory)
 	page, err := e.listPage(ctx, bucket, query)
-	if e.Memory != nil && (errors.Is(err, budget.ErrPoolExhausted) || hasCode(err, api.CodeOverloaded)) {
-		// Take turns with the other operations, which could otherwise win every time.
+	for shortage := new(budget.Shortage); errors.As(err, shortage); {
 		memory.Release()
-		if memory.AwaitOverdraft(ctx) != nil {
+		if memory.Add(ctx, shortage.Bytes) != nil {
 			return nil, ErrInterrupted
 		}
 		page, err = e.listPage(ctx, bucket, query)

@@ -10,7 +10,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/buffers"
-	"github.com/rondodb/rondo/quorum/request"
 )
 
 const (
@@ -22,7 +21,7 @@ const (
 	// as stored, and in the messages to two other replicas.
 	BodyCopies = 4
 
-	// unchargedBody is how many bytes of a body are read before the memory budget is charged.
+	// unchargedBody is how many bytes of a body are read before its memory is charged.
 	unchargedBody = 4 << 10
 
 	// smallBody is the declared size up to which the buffer grows to the full size in one step.
@@ -56,14 +55,14 @@ func (c *Call) ReadEncodedBody(limit int64) error {
 	}
 	c.setReadDeadline(c.Start.Add(c.Timeout))
 
-	// Check that the body would fit before a client that expects 100-continue sends it. The memory
+	// Wait until the body would fit, before a client that expects 100-continue sends it. The memory
 	// is charged later, as the bytes arrive.
 	if declared > unchargedBody {
-		if !c.Memory.TryGrow(BodyCopies * declared) {
+		if err := c.Reserve(BodyCopies * declared); err != nil {
 			if c.Request.Header["Expect"] == nil {
 				c.discardBody(c.Request.Body)
 			}
-			return request.MemoryError()
+			return err
 		}
 		c.Memory.Release()
 	}
@@ -86,14 +85,14 @@ func (c *Call) ReadEncodedBody(limit int64) error {
 
 // chargeBodyCopies charges the memory for writing c.Body.
 func (c *Call) chargeBodyCopies() error {
-	if len(c.Body) > unchargedBody && !c.Memory.TryGrow(BodyCopies*int64(len(c.Body))) {
-		return request.MemoryError()
+	if len(c.Body) <= unchargedBody {
+		return nil
 	}
-	return nil
+	return c.Reserve(BodyCopies * int64(len(c.Body)))
 }
 
 // receiveBody reads a body of the declared size or, if that is negative, of at most limit bytes.
-// The buffer, and the charge to the memory budget, double as bytes arrive, because the rest may
+// The buffer, and its charge, double as bytes arrive, because the rest may
 // arrive slowly or never.
 func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 	reader := c.Request.Body
@@ -112,9 +111,10 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 			if declared > 0 && declared <= smallBody {
 				capacity = maxSize
 			}
-			if !c.Memory.TryGrowToward(capacity, BodyCopies*max(declared, capacity)) {
+			c.Memory.Expect(BodyCopies * max(declared, capacity))
+			if err := c.Reserve(capacity); err != nil {
 				c.discardBody(reader)
-				return nil, request.MemoryError()
+				return nil, err
 			}
 		}
 		body = buffers.Grow(body, int(capacity)-len(body))

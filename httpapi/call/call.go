@@ -30,7 +30,7 @@ const maxPooledBuffer = 64 << 10
 type Env struct {
 	Node     Node
 	Logger   *slog.Logger
-	Memory   *budget.Budget   // for request and response bodies
+	Memory   *budget.Stage    // for request and response bodies
 	Requests *budget.Limit    // client requests in flight
 	Stopping context.Context  // canceled when the server begins to shut down
 	Proxies  TrustedProxies   // whose X-Forwarded-For header names the client
@@ -87,8 +87,8 @@ type Call struct {
 
 	// User is the authenticated or anonymous user; nil on routes that are open to everybody.
 	User *auth.User
-	// Memory is the request's share of the memory budget. End releases it.
-	Memory budget.Share
+	// Memory is what the request holds of the node's memory. End releases it.
+	Memory budget.Grant
 
 	// Bucket and Key are what the request addresses. In a batch, Key is that of the current
 	// operation.
@@ -159,7 +159,7 @@ func (c *Call) Begin(env *Env, w http.ResponseWriter, r *http.Request) {
 	c.Response.isHead = r.Method == http.MethodHead
 	c.Start = time.Now()
 	c.Timeout = defaultTimeout
-	c.Memory = env.Memory.NewShare()
+	c.Memory = env.Memory.NewGrant("")
 	c.bodyUnread = r.ContentLength != 0
 
 	header := w.Header()
@@ -215,8 +215,22 @@ func (c *Call) SetUser(user *auth.User, account *quota.Account) {
 	c.User = user
 	c.account = account
 	if account != nil {
-		c.Memory = c.env.Memory.NewShareFor(&account.Memory)
+		c.Memory = c.env.Memory.NewGrant(account.User())
 	}
+}
+
+// Reserve extends Memory to a total of bytes. It waits for as long as the call's timeout allows, and then
+// returns an "overloaded" error.
+func (c *Call) Reserve(bytes int64) error {
+	if c.Memory.TryGrow(bytes) {
+		return nil
+	}
+	ctx, cancel := c.Context()
+	defer cancel()
+	if err := c.Memory.Grow(ctx, bytes); err != nil {
+		return request.LimitError(err)
+	}
+	return nil
 }
 
 // QuotaAccount returns the quota account of the user, or nil if the user has no quota.

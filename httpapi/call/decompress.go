@@ -12,7 +12,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/internal/buffers"
-	"github.com/rondodb/rondo/quorum/request"
 )
 
 // contentEncoding returns the encodings of a request's body in lower case, or "" if it has none.
@@ -67,8 +66,9 @@ func (c *Call) readDecompressed(reader io.Reader, limit int64) ([]byte, error) {
 		if len(body) == cap(body) {
 			capacity := min(max(2*int64(len(body)), unchargedBody), limit+1)
 			held := int64(len(c.Body)) + capacity
-			if !c.Memory.TryGrowToward(held, max(held, BodyCopies*capacity)) {
-				return nil, request.MemoryError()
+			c.Memory.Expect(BodyCopies * capacity)
+			if err := c.Reserve(held); err != nil {
+				return nil, err
 			}
 			body = buffers.Grow(body, int(capacity)-len(body))
 		}

@@ -298,7 +298,6 @@ func (x *operationCall) batchWriteItem() error {
 	// a large batch would be throttled by its own reservation.
 	for i := range writes {
 		writes[i].Options.ReservedBytes = call.BodyCopies * int64(len(writes[i].Value.Bytes))
-		writes[i].Options.RequestBytes = x.Memory.Taken
 	}
 	if err := x.config.Coordinator.Batch(x.ctx, nil, writes, nil); err != nil {
 		return err

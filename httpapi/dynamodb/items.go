@@ -168,7 +168,7 @@ func (x *operationCall) applyWrite(w *write) error {
 	x.LogDetails.ReplicasAsked = time.Now()
 	if w.isBlind {
 		result.new = w.replacement
-		_, result.err = x.config.Coordinator.Put(x.ctx, key, w.value, quorum.WriteOptions{ReservedBytes: x.Memory.Taken})
+		_, result.err = x.config.Coordinator.Put(x.ctx, key, w.value, quorum.WriteOptions{ReservedBytes: x.Memory.Held()})
 	} else {
 		result = x.service.swaps.apply(x.ctx, key, w, &x.Memory)
 	}

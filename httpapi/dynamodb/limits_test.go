@@ -31,7 +31,7 @@ func TestRoundLimitsItsMemory(t *testing.T) {
 		_, err := c.Put(context.Background(), ring.Key{}, request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{})
 		require.NoError(t, err)
 		s := c.newNode("a")
-		memory := budget.New("test", 1<<30)
+		memory := budget.NewStage("test", 1<<30)
 		var peak int64
 		c.fault = func(int) (bool, error) {
 			peak = max(peak, memory.Used())
@@ -41,7 +41,7 @@ func TestRoundLimitsItsMemory(t *testing.T) {
 		var all sync.WaitGroup
 		for range writers {
 			all.Go(func() {
-				assert.NoError(t, incrementWith(new(memory.NewShare()), s, time.Second, "").err)
+				assert.NoError(t, incrementWith(new(memory.NewGrant("")), s, time.Second, "").err)
 			})
 		}
 		all.Wait()
@@ -59,7 +59,7 @@ func TestRoundsAreChargedToUsers(t *testing.T) {
 		c.apply(request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{})
 		s := c.newNode("a")
 		const limit = 8 << 20
-		memory := budget.New("test", limit)
+		memory := budget.NewStage("test", limit)
 		greedy := &budget.Account{}
 		otherRequests := memory.NewShareFor(greedy)
 		if !otherRequests.TryGrow(limit/2 - 1) {
@@ -114,11 +114,11 @@ func TestItemOfAFailedConditionIsCharged(t *testing.T) {
 		stored := []byte(`{"pk":"a","l":[` + strings.Repeat("0,", 1000) + `0]}`)
 		c := &counterRegister{}
 		c.apply(request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{})
-		memory := budget.New("test", 8<<20)
+		memory := budget.NewStage("test", 8<<20)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		x := &operationCall{
-			Call:    &call.Call{Key: "a/", Memory: memory.NewShare()},
+			Call:    &call.Call{Key: "a/", Memory: memory.NewGrant("")},
 			service: &Service{swaps: c.newNode("a")},
 			config:  &Config{Node: writableNode{}},
 			ctx:     ctx,
@@ -138,7 +138,7 @@ func TestRoundsAreNotThrottledByTheirOwnRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := (&counterRegister{}).newNode("a")
 		const limit = 4096
-		memory := budget.New("test", limit).NewShare()
+		memory := budget.NewStage("test", limit).NewGrant("")
 		memory.TryGrow(limit)
 		assert.NoError(t, incrementWith(&memory, s, time.Second, "").err, "in its own round")
 		start(s, time.Second, "")

@@ -9,7 +9,6 @@ import (
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/kv"
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -86,7 +85,7 @@ func New(config Config) *Service {
 func (s *Service) Serve(c *call.Call, operation *Operation) error {
 	ctx, cancel := c.Context()
 	defer cancel()
-	x := &operationCall{Call: c, service: s, config: &s.config, operation: operation, ctx: ctx, reserved: c.Memory.Taken}
+	x := &operationCall{Call: c, service: s, config: &s.config, operation: operation, ctx: ctx, reserved: c.Memory.Held()}
 	if err := x.reserve(item.Footprint(c.Body)); err != nil {
 		return err
 	}
@@ -113,18 +112,10 @@ func (x *operationCall) reserve(bytes int64) error {
 
 // reserveBriefly makes room for memory that is garbage before the next reservation is made.
 func (x *operationCall) reserveBriefly(bytes int64) error {
-	if !x.Memory.TryGrow(x.reserved + bytes) {
-		return request.MemoryError()
-	}
-	return nil
+	return x.Reserve(x.reserved + bytes)
 }
 
-// reserveForItem is reserveBriefly for adding an object that was read to the response. It waits, because a
-// refusal would waste the read, and pass its memory to the next request, which would fail likewise.
+// reserveForItem is reserveBriefly for adding an object that was read to the response.
 func (x *operationCall) reserveForItem(object vclock.Object) error {
-	bytes := x.reserved + int64(cap(x.Response.Buf)) + footprint(object)
-	if !x.Memory.Grow(x.ctx, budget.WaitDeadline(x.ctx), bytes) {
-		return request.MemoryError()
-	}
-	return nil
+	return x.reserveBriefly(int64(cap(x.Response.Buf)) + footprint(object))
 }

@@ -61,7 +61,7 @@ const (
 // waiter is a request that waits for the result of its write.
 type waiter struct {
 	write    *write
-	memory   budget.Share // an empty share of its request, from which rounds derive theirs
+	memory   budget.Grant // an empty share of its request, from which rounds derive theirs
 	deadline time.Time
 	state    atomic.Int32
 	done     chan writeResult // has room for the one result
@@ -75,7 +75,7 @@ func newSwapper(config *Config) *swapper {
 
 // apply performs a write. It returns when ctx ends, which must have a deadline, without affecting the
 // other writes of its round. memory is the share of its request.
-func (s *swapper) apply(ctx context.Context, key ring.Key, w *write, memory *budget.Share) writeResult {
+func (s *swapper) apply(ctx context.Context, key ring.Key, w *write, memory *budget.Grant) writeResult {
 	deadline, _ := ctx.Deadline()
 	self := &waiter{write: w, memory: memory.NewSibling(), deadline: deadline, done: make(chan writeResult, 1)}
 	if ctx.Err() == nil && s.enqueueOrClaim(key, self) {
@@ -174,7 +174,7 @@ type round struct {
 	key     ring.Key
 	waiters []*waiter
 	results []writeResult // indexed like waiters, once they are evaluated
-	memory  budget.Share
+	memory  budget.Grant
 	turn    quorum.Turn // from the read that begins it until the write that ends it; otherwise zero
 }
 
@@ -267,8 +267,9 @@ func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
 	if err != nil {
 		return vclock.Object{}, nil, err
 	}
+	// A round does not wait for memory, which the requests that wait for it may hold.
 	if !r.memory.TryGrow(footprint(result.Object)) {
-		return vclock.Object{}, nil, request.MemoryError()
+		return vclock.Object{}, nil, request.LimitError(r.memory.Refuse())
 	}
 	// All waiters have the same generation of the table, and so the same key schema.
 	old, err := r.waiters[0].write.table.decodeItem(r.key.Name, result.Object)
@@ -286,7 +287,7 @@ func (r *round) evaluate(current item.Item, reserved int64) (final *request.Valu
 	currentBytes := reserved
 	reserve := func(bytes int64) error {
 		if !r.memory.TryGrow(reserved + bytes) {
-			return request.MemoryError()
+			return request.LimitError(r.memory.Refuse())
 		}
 		return nil
 	}
@@ -331,7 +332,7 @@ func (r *round) postponeFrom(position int) {
 // store writes a value if the key still has the revision of read. conflict is true if it has not, and the
 // value will certainly never be stored.
 func (r *round) store(ctx context.Context, read vclock.Object, value request.Value) (conflict bool, err error) {
-	options := quorum.WriteOptions{ID: r.newID(r.config.Now()), ReservedBytes: r.memory.Taken, RequestBytes: r.memory.RequestTotal()}
+	options := quorum.WriteOptions{ID: r.newID(r.config.Now()), ReservedBytes: r.memory.Held()}
 	turn := r.turn
 	r.turn = 0
 	if read.IsRegister() {

@@ -155,7 +155,7 @@ func increment(s *swapper, timeout time.Duration, condition string) writeResult 
 }
 
 // incrementWith is increment for a request with a share of memory.
-func incrementWith(memory *budget.Share, s *swapper, timeout time.Duration, condition string) writeResult {
+func incrementWith(memory *budget.Grant, s *swapper, timeout time.Duration, condition string) writeResult {
 	placeholders := &expression.Placeholders{Values: item.Item{{Name: ":one", Value: item.Value{Type: item.Number, Text: "1"}}}}
 	w := &write{table: counterTable, key: item.Item{{Name: "pk", Value: item.Value{Type: item.String, Text: "a"}}}}
 	w.update, _ = expression.ParseUpdate("ADD n :one", placeholders)

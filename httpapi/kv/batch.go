@@ -11,7 +11,6 @@ import (
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/jsontext"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -19,10 +18,12 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// An operation in progress takes up to 10 KiB, however small its value. So long batches take turns.
 const (
-	maxOperationsInBatches = 12_000 // of all batches of a node
-	shortBatch             = 128    // up to this many operations are not counted
+	// bytesPerOperation is the memory of an operation in progress, however small its value.
+	bytesPerOperation = 8 << 10
+
+	// shortBatch is how many operations need no reservation. The limit on concurrent batches bounds their total.
+	shortBatch = 128
 )
 
 // BatchQuery holds the parameters of a batch, which apply to all of its operations.
@@ -75,14 +76,13 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	}
 	ctx, cancel := c.Context()
 	defer cancel()
-	release := func() {}
+	bookkeeping := c.Memory.NewSibling()
+	defer bookkeeping.Release()
 	if len(elements) > shortBatch {
-		release, err = h.batchOperations.Hold(ctx, budget.WaitDeadline(ctx), request.UserOf(ctx), int64(len(elements)))
-		if err != nil {
+		if err := bookkeeping.Grow(ctx, bytesPerOperation*int64(len(elements))); err != nil {
 			return request.LimitError(err)
 		}
 	}
-	defer release()
 
 	operations, err := h.parseBatch(c, &query, elements)
 	if err != nil {
@@ -111,7 +111,7 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 		write.Err = cmp.Or(write.Err, readOnlyErr)
 	}
 
-	release() // the client may be slow
+	bookkeeping.Release() // the client may be slow
 	sendBatchResults(c, operations, query.fullReceipt)
 	return nil
 }
@@ -209,8 +209,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 			Sloppy:        query.levels.sloppy,
 			StartBy:       c.Deadline,
 			FullReceipt:   query.fullReceipt,
-			ReservedBytes: c.Memory.Taken * int64(len(element)) / int64(len(c.Body)), // its share of the body
-			RequestBytes:  c.Memory.Taken,
+			ReservedBytes: c.Memory.Held() * int64(len(element)) / int64(len(c.Body)), // its share of the body
 		},
 	}
 	if write.Err == nil {

@@ -46,7 +46,7 @@ func (flakyCoordinator) List(context.Context, string, quorum.ListOptions) (quoru
 	return quorum.ListPage{Keys: []string{"a", "b", "c"}}, nil
 }
 
-func (c flakyCoordinator) Batch(_ context.Context, _ []quorum.Read, writes []quorum.Write, _ *budget.Share) error {
+func (c flakyCoordinator) Batch(_ context.Context, _ []quorum.Read, writes []quorum.Write, _ *budget.Grant) error {
 	for i := range writes {
 		if writes[i].Key.Name == "a" {
 			writes[i].Err = request.Reject(api.CodeQuorumUnavailable, "too few replicas")
@@ -73,7 +73,7 @@ func TestDeletePageDoesNotStartAfterTheDeadline(t *testing.T) {
 	coordinator := flakyCoordinator{deletes: map[string]int{}}
 	handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}})
 	var c call.Call
-	env := &call.Env{Now: time.Now, Memory: budget.New("test", 1<<20), Stopping: t.Context()}
+	env := &call.Env{Now: time.Now, Memory: budget.NewStage("test", 1<<20), Stopping: t.Context()}
 	c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?prefix=a&deadline=2020-01-31T00:00:00Z", nil))
 	c.ParseQuery()
 	ctx, cancel := c.StreamContext()
@@ -92,7 +92,7 @@ func TestDeletePageRetriesOnlyFailedKeys(t *testing.T) {
 		coordinator := flakyCoordinator{deletes: map[string]int{}}
 		handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}})
 		var c call.Call
-		env := &call.Env{Now: time.Now, Memory: budget.New("test", 1<<20), Logger: slog.New(slog.DiscardHandler)}
+		env := &call.Env{Now: time.Now, Memory: budget.NewStage("test", 1<<20), Logger: slog.New(slog.DiscardHandler)}
 		c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?all=true", nil))
 		c.Bucket = "b"
 
@@ -112,7 +112,7 @@ func (slowCoordinator) List(context.Context, string, quorum.ListOptions) (quorum
 	return quorum.ListPage{Keys: make([]string, 2*pageAttempts)}, nil
 }
 
-func (slowCoordinator) Batch(_ context.Context, _ []quorum.Read, writes []quorum.Write, _ *budget.Share) error {
+func (slowCoordinator) Batch(_ context.Context, _ []quorum.Read, writes []quorum.Write, _ *budget.Grant) error {
 	for i := 1; i < len(writes); i++ {
 		writes[i].Err = request.Reject(api.CodeOverloaded, "too slow")
 	}

@@ -39,8 +39,8 @@ func (h *Handlers) Digests(c *call.Call, query DigestsQuery) error {
 	if err := h.openBucket(c, consistencyLevels{r: query.r}); err != nil {
 		return err
 	}
-	if !c.Memory.TryGrow(digestsMemory) {
-		return request.MemoryError()
+	if err := c.Reserve(digestsMemory); err != nil {
+		return err
 	}
 
 	ctx, cancel := c.Context()

@@ -10,7 +10,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -46,8 +45,8 @@ func (h *Handlers) Explain(c *call.Call, query ExplainQuery) error {
 	for i := range explanation.Replicas {
 		size += totalValueBytes(explanation.Replicas[i].Object)
 	}
-	if !c.Memory.TryGrow(size) {
-		return request.MemoryError()
+	if err := c.Reserve(size); err != nil {
+		return err
 	}
 	sendExplanation(c, &explanation, query.preview)
 	return nil

@@ -51,7 +51,7 @@ func (h *Handlers) Export(c *call.Call, query ExportQuery) error {
 		return request.LimitError(err)
 	}
 	defer h.transfers.Release(user, 1)
-	ctx, engine, cancel := h.beginTransfer(c, h.exportMemory)
+	ctx, engine, cancel := h.beginTransfer(c)
 	defer cancel()
 	out := c.NewLineStream(ctx)
 	defer out.Close()

@@ -28,18 +28,18 @@ type Coordinator interface {
 
 	// Batch executes reads and writes of different keys, and stores a result or an error in each.
 	// The values that are read are charged to memory.
-	Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error
+	Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Grant) error
 
 	List(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
 	BucketNames(ctx context.Context) ([]string, error)
 	Digests(ctx context.Context, bucket string, r request.Level, sectors []int) (api.Digests, error)
-	Explain(ctx context.Context, key ring.Key, memory *budget.Share) (quorum.Explanation, error)
+	Explain(ctx context.Context, key ring.Key, memory *budget.Grant) (quorum.Explanation, error)
 }
 
 // Transactions executes transactions; see txn.Manager. Its errors are of type *request.Error.
 type Transactions interface {
 	Transact(ctx context.Context, transaction txn.Request) (txn.Result, error)
-	ReadLog(ctx context.Context, cursor string, memory *budget.Share) (txn.LogPage, error)
+	ReadLog(ctx context.Context, cursor string, memory *budget.Grant) (txn.LogPage, error)
 }
 
 // Buckets is the registry of bucket settings. Its errors are of type *request.Error.
@@ -86,6 +86,8 @@ type Config struct {
 
 	// MaxValue is the size limit of one value in bytes.
 	MaxValue int64
+	// BulkMemory is for exports and imports.
+	BulkMemory *budget.Stage
 	// TempDir is bulk.ImportOptions.TempDir.
 	TempDir string
 	// MaxWatchers limits concurrent watch streams and long polls.
@@ -99,42 +101,34 @@ type Config struct {
 type Handlers struct {
 	config     Config
 	tokens     atomic.Pointer[clusterTokens] // cache for tokenCodec
-	watchReads *budget.Queue
-	feedReads  *budget.Queue // separate, because these reads wait for a slow replica
+	watchReads *budget.Stage
+	feedReads  *budget.Stage // separate, because these reads wait for a slow replica
 
 	lastBlockedWarning atomic.Int64 // when a blocked watch was last logged, in heartbeat intervals since 1970
 
-	batchOperations *budget.Queue // see maxOperationsInBatches
-	exportReads     *semaphore.Weighted
+	exportReads *semaphore.Weighted
 
 	watchers      *budget.Limit // watch streams and long polls
 	prefixDeletes *budget.Limit
 	transfers     *budget.Limit // exports and imports
-
-	// These are separate, or an export that is piped into an import could hold what the import waits for.
-	exportMemory *budget.Pool
-	importMemory *budget.Pool
 }
 
 // New returns the handlers.
 func New(config Config) *Handlers {
 	return &Handlers{
-		config:          config,
-		batchOperations: budget.NewQueue("batch_operations", maxOperationsInBatches),
-		watchReads:      budget.NewQueue("watch_reads", maxWatchReads),
-		feedReads:       budget.NewQueue("feed_reads", maxWatchReads),
-		exportReads:     semaphore.NewWeighted(maxExportReads),
-		watchers:        budget.NewDividedLimit("watchers", config.MaxWatchers),
-		prefixDeletes:   budget.NewDividedLimit("prefix_deletes", maxPrefixDeletes),
-		transfers:       budget.NewDividedLimit("exports_and_imports", maxTransfers),
-		exportMemory:    budget.NewPool("export_memory", exportMemory),
-		importMemory:    budget.NewPool("import_memory", importMemory),
+		config:        config,
+		watchReads:    budget.NewStage("watch_reads", maxWatchReads),
+		feedReads:     budget.NewStage("feed_reads", maxWatchReads),
+		exportReads:   semaphore.NewWeighted(maxExportReads),
+		watchers:      budget.NewDividedLimit("watchers", config.MaxWatchers),
+		prefixDeletes: budget.NewDividedLimit("prefix_deletes", maxPrefixDeletes),
+		transfers:     budget.NewDividedLimit("exports_and_imports", maxTransfers),
 	}
 }
 
-// Limits returns the limits on concurrent requests and their memory, for metrics.
+// Limits returns the limits on concurrent requests, for metrics.
 func (h *Handlers) Limits() []budget.Metered {
-	return []budget.Metered{h.watchers, h.prefixDeletes, h.transfers, h.watchReads, h.feedReads, h.batchOperations, h.exportMemory, h.importMemory}
+	return []budget.Metered{h.watchers, h.prefixDeletes, h.transfers, h.watchReads, h.feedReads}
 }
 
 // WatcherCount returns the number of open watch streams and long polls.

@@ -96,7 +96,7 @@ func (h *Handlers) Import(c *call.Call, query ImportQuery) error {
 
 // importBody runs the import. It returns an error if a line fails, or if it stops before the end of the body.
 func (h *Handlers) importBody(c *call.Call, query ImportQuery) (*api.ImportResult, error) {
-	ctx, engine, cancel := h.beginTransfer(c, h.importMemory)
+	ctx, engine, cancel := h.beginTransfer(c)
 	defer cancel()
 	contentType := c.Request.Header.Get("Content-Type")
 	mediaType, mediaParams, _ := mime.ParseMediaType(contentType) // an invalid type names no format

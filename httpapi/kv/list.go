@@ -14,7 +14,6 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -116,8 +115,8 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 	if err != nil {
 		return err
 	}
-	if !c.Memory.TryGrow(int64(page.Size)) {
-		return request.MemoryError()
+	if err := c.Reserve(int64(page.Size)); err != nil {
+		return err
 	}
 	sendPage(c, &page, options.Values, query.preview)
 	return nil

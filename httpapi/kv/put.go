@@ -129,7 +129,7 @@ func (h *Handlers) writeAndRespond(c *call.Call, query *KeyQuery, value request.
 
 	ctx, cancel := c.Context()
 	defer cancel()
-	options.ReservedBytes = c.Memory.Taken
+	options.ReservedBytes = c.Memory.Held()
 	c.LogDetails.ReplicasAsked = time.Now()
 	result, err := h.config.Coordinator.Put(ctx, ring.NewKey(c.BucketID, c.Key), value, options)
 	if err == nil {

@@ -181,7 +181,9 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	keys := s.pending
 	s.pending = nil // collects those that fail
 	defer s.call.Memory.Release()
-	if !s.call.Memory.Grow(ctx, budget.WaitDeadline(ctx), pendingKeyBytes*int64(len(keys))) {
+	waitCtx, cancel := context.WithTimeout(ctx, s.call.Timeout)
+	defer cancel()
+	if s.call.Memory.Grow(waitCtx, pendingKeyBytes*int64(len(keys))) != nil {
 		return false // too many streams are far behind
 	}
 
@@ -281,7 +283,7 @@ func (s *watchStream) sendKeys(ctx context.Context, keys []string, window *budge
 
 // newRead returns a read for readForWatcher. A sloppy one could miss the change, and no further notification
 // would correct that.
-func (s *watchStream) newRead(key string, memory *budget.Share) quorum.Read {
+func (s *watchStream) newRead(key string, memory *budget.Grant) quorum.Read {
 	return quorum.Read{Key: ring.Key{Name: key}, Options: quorum.ReadOptions{R: s.level, Sloppy: quorum.No, Memory: memory}}
 }
 

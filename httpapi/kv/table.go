@@ -55,8 +55,8 @@ func checkTableWrite(c *call.Call, table *schema.Table, value *request.Value) er
 
 // decodeItem decodes a value for c.Key. The call's memory covers one decoded item at a time.
 func decodeItem(c *call.Call, table *schema.Table, contentType string, value []byte) (item.Item, error) {
-	if !c.Memory.TryGrow(int64(len(c.Body)) + item.Footprint(value)) {
-		return nil, request.MemoryError()
+	if err := c.Reserve(int64(len(c.Body)) + item.Footprint(value)); err != nil {
+		return nil, err
 	}
 	it, err := table.DecodeValue(nil, c.Key, contentType, value)
 	if err != nil {

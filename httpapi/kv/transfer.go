@@ -11,7 +11,6 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -21,17 +20,11 @@ const maxTransfers = 8
 // maxExportReads limits the pages that the exports of one node read at the same time.
 const maxExportReads = 2
 
-// The sizes of the pools that all exports and all imports of a node share, in bytes.
-const (
-	exportMemory = 48 << 20
-	importMemory = 32 << 20
-)
-
 var errEvicted = errors.New("this transfer was too slow with large values, while others were waiting for the node's memory: use a faster connection or another node, or try again later")
 
-// beginTransfer returns an engine that works with the permissions of a request and the memory of a pool,
-// and a StreamContext that also ends if the pool evicts the engine.
-func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Context, bulk.Engine, context.CancelFunc) {
+// beginTransfer returns an engine that works with the permissions of a request, and a
+// StreamContext that also ends if the engine is evicted from its memory.
+func (h *Handlers) beginTransfer(c *call.Call) (context.Context, bulk.Engine, context.CancelFunc) {
 	stream, cancel := c.StreamContext()
 	ctx, abort := context.WithCancelCause(stream)
 	engine := bulk.Engine{
@@ -39,9 +32,9 @@ func (h *Handlers) beginTransfer(c *call.Call, pool *budget.Pool) (context.Conte
 		Terms:     bulk.APITerms,
 		Now:       c.Now,
 		InNode:    true,
-		Memory:    pool,
+		Memory:    h.config.BulkMemory,
 		PageReads: h.exportReads,
-		Evict:     func() { abort(fmt.Errorf("%w: %w", pool.Refusal(), errEvicted)) },
+		Evict:     func() { abort(fmt.Errorf("%w: %w", h.config.BulkMemory.Refuse(), errEvicted)) },
 	}
 	return ctx, engine, cancel
 }

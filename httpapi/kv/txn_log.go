@@ -6,7 +6,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 )
@@ -37,8 +36,8 @@ func (h *Handlers) TxnLog(c *call.Call, query TxnLogQuery) error {
 	if err != nil {
 		return err
 	}
-	if !c.Memory.TryGrow(int64(page.Size)) {
-		return request.MemoryError()
+	if err := c.Reserve(int64(page.Size)); err != nil {
+		return err
 	}
 
 	out := &c.Response

@@ -1,8 +1,8 @@
 // Package quota tracks the resources of each user who has a quota, so that one user cannot starve the
 // others.
 //
-// An Account tracks the user's memory, watched buckets and queries of all nodes. Concurrent requests are
-// counted by a budget.Limit instead, under the name that Account.User returns.
+// An Account tracks the user's watched buckets and queries of all nodes. Concurrent requests and their
+// memory are counted by package budget instead, under the name that Account.User returns.
 package quota
 
 import (
@@ -32,15 +32,15 @@ type bucketWatchers map[watchedBucket]int
 // Account is the usage of a user who must leave room for others. Wherever an *Account is passed, nil
 // stands for a user who may use the node's limits in full.
 type Account struct {
-	// Memory is the user's part of the node's memory budget.
-	Memory budget.Account
-
 	user           string
 	watchers       bucketWatchers
 	clusterQueries chan struct{} // a semaphore
 }
 
-// User returns the name under which a budget.Limit counts the account's requests: "" if a is nil.
+// NewUnverifiedAccount returns the account for requests whose user has not been verified yet.
+func NewUnverifiedAccount() *Account { return &Account{user: "(unverified)"} }
+
+// User returns the name under which package budget counts the account's requests: "" if a is nil.
 func (a *Account) User() string {
 	if a == nil {
 		return ""

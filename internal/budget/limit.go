@@ -35,7 +35,7 @@ func NewDividedLimit(name string, size int) *Limit {
 // hold at most as much as remains free, but a first request is always allowed. The first user thus gets
 // half of a limit, and the second one half of the rest. These are the dynamic thresholds of Choudhury
 // and Hahne, "Dynamic queue length thresholds for shared-memory packet switches" (1998).
-func IsFairShare(held, n, free int) bool {
+func IsFairShare[Units int | int64](held, n, free Units) bool {
 	return held == 0 || held+n <= free-n
 }
 

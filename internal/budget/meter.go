@@ -1,11 +1,8 @@
 package budget
 
-import (
-	"fmt"
-	"sync/atomic"
-)
+import "sync/atomic"
 
-// Metered is a Limit, Budget, Queue or Pool, as metrics see it.
+// Metered is a Limit or a Stage, as metrics see it.
 type Metered interface {
 	Name() string
 	Rejections() uint64
@@ -22,6 +19,3 @@ func (m *meter) Name() string { return m.name }
 
 // Rejections returns how many operations were refused, evicted, or timed out while they waited.
 func (m *meter) Rejections() uint64 { return m.rejections.Load() }
-
-// Refusal returns the reason to give to a client whose operation was refused.
-func (m *meter) Refusal() error { return fmt.Errorf("the limit of %s is reached", m.name) }

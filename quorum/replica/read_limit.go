@@ -32,10 +32,10 @@ var (
 	// errLeftOut accompanies the size of an object that the coordinator must request again.
 	errLeftOut = message.NewRefusal("the object does not fit")
 
-	errNoMemory = &message.Refusal{Text: "the limit of peer_large_memory is reached", Kind: health.Overloaded}
+	errNoMemory = &message.Refusal{Text: "the limit of replica_memory is reached", Kind: health.Overloaded}
 )
 
-// readLimit limits the bytes that one request reads, and reserves them in the budget.Share of its context.
+// readLimit limits the bytes that one request reads, and reserves them in the budget.Grant of its context.
 // Requests of the local coordinator have none, because that has reserved the same bytes. It is safe for
 // concurrent use.
 type readLimit struct {
@@ -49,7 +49,7 @@ type readLimit struct {
 type allowance struct {
 	limit    int
 	used     int
-	reserved int // in the budget
+	reserved int // in the grant
 
 	seen   int // bytes of all objects that were looked at
 	count  int // of those objects
@@ -113,7 +113,9 @@ func (l *readLimit) admit(ctx context.Context, withObject bool, size, admitted i
 func (l *readLimit) reserve(ctx context.Context, a *allowance, bytes int) bool {
 	a.reserved = max(a.reserved, bytes)
 	total := int64(l.objects.reserved + l.digests.reserved)
-	if l.err == nil && !budget.ShareOf(ctx).Grow(ctx, time.Now().Add(maxMemoryWait), total) {
+	ctx, cancel := context.WithTimeout(ctx, 2*maxMemoryWait) // of which Grow waits half
+	defer cancel()
+	if l.err == nil && budget.GrantOf(ctx).Grow(ctx, total) != nil {
 		l.err = errNoMemory
 	}
 	return l.err == nil

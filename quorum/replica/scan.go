@@ -263,7 +263,7 @@ func (s *scanner) salvageObject(ctx context.Context, key ring.Key, entry *ScanEn
 	if s.objectBytes > 0 && total > MaxScanBytes {
 		return false, nil
 	}
-	if !budget.ShareOf(ctx).Grow(ctx, budget.WaitDeadline(ctx), responseCopies*int64(max(total, MaxScanBytes))) {
+	if budget.GrantOf(ctx).Grow(ctx, responseCopies*int64(max(total, MaxScanBytes))) != nil {
 		return false, errNoMemory
 	}
 	entry.Object, entry.Digest, err = s.replica.store.Get(key)

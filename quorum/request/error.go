@@ -88,19 +88,14 @@ func Reject(code api.Code, format string, args ...any) *Error {
 }
 
 // OverloadedError returns the error for an operation that was rejected because this node has
-// reached a limit that is not a budget.Limit. excess completes the sentence "this node has ...".
+// reached a limit that package budget does not keep. excess completes the sentence "this node has ...".
 func OverloadedError(excess string) *Error {
 	return overloaded("this node has " + excess + " already")
 }
 
-// LimitError returns the error for an operation that a limit or budget of this node has refused.
+// LimitError returns the error for an operation that a budget.Limit or budget.Stage of this node has refused.
 func LimitError(refusal error) *Error {
 	return overloaded(refusal.Error() + " on this node")
-}
-
-// MemoryError returns the error for a client request whose budget.Share cannot grow.
-func MemoryError() *Error {
-	return LimitError(errors.New("the limit of request_memory is reached"))
 }
 
 func overloaded(cause string) *Error {

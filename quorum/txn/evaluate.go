@@ -2,6 +2,7 @@ package txn
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -15,7 +16,7 @@ import (
 
 // evaluate computes the result and the writes from the registers of all keys. Everything that can reject a
 // write must be checked here, because a release cannot be refused.
-func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *request.Error) {
+func (t *transaction) evaluate(ctx context.Context, objects []vclock.Object) (Result, []keyWrite, *request.Error) {
 	count := len(t.request.Operations)
 	result := Result{Operations: make([]OperationResult, count)}
 	versions := make([]*vclock.Sibling, count) // nil for the keys that stay unchanged
@@ -35,7 +36,8 @@ func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *re
 	if result.Rejected {
 		clear(versions) // they are not written, so their size must not hide the rejection
 	}
-	if e := t.checkSize(t.valueBytes(objects, versions)); e != nil {
+	read, written := t.valueBytes(objects, versions)
+	if e := t.checkSize(ctx, read, written); e != nil {
 		return Result{}, nil, e
 	}
 	changesKeys := slices.ContainsFunc(versions, func(v *vclock.Sibling) bool { return v != nil })
@@ -145,7 +147,7 @@ func (t *transaction) valueBytes(objects []vclock.Object, versions []*vclock.Sib
 }
 
 // checkSize checks the bytes of the values read and written, and charges them to the request's memory.
-func (t *transaction) checkSize(read, written int) *request.Error {
+func (t *transaction) checkSize(ctx context.Context, read, written int) *request.Error {
 	if read > api.MaxTxnReadBytes {
 		return readLimitError()
 	}
@@ -153,8 +155,8 @@ func (t *transaction) checkSize(read, written int) *request.Error {
 		return request.Reject(api.CodeTooLarge, "the transaction would write %d bytes, and the limit is %d MiB: split it, or use smaller values", written, limit>>20)
 	}
 	// The encoded commit holds a second copy of the new values.
-	if !t.request.Memory.TryGrow(t.baseMemory + int64(read+2*written)) {
-		return request.MemoryError()
+	if err := t.request.Memory.Grow(ctx, t.baseMemory+int64(read+2*written)); err != nil {
+		return request.LimitError(err)
 	}
 	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -38,15 +37,9 @@ const (
 	// for it. maxKeysInFlight bounds the total.
 	maxUnreservedValue = 64 << 10
 
-	// maxLockedBytes limits the larger values that this node's transactions lock at a time. Each is copied for
-	// every replica, by its lock and again by its release, so more would exhaust the memory of the leaders.
-	// The largest transaction leaves some room for other users.
-	maxLockedBytes = 5 * api.MaxTxnReadBytes / 4
-
-	// maxUnqueuedBytes is the total size of the values up to which a transaction does not wait behind larger
-	// ones for maxLockedBytes. Its request is charged for lockCopies of them instead.
-	maxUnqueuedBytes = 256 << 10
-	lockCopies       = 4
+	// lockCopies is how often a larger value is in memory: it is copied for every replica, by its lock and
+	// again by its release.
+	lockCopies = 4
 )
 
 // runWithLocks waits behind this node's other transactions on the same keys, and then makes attempts.
@@ -257,39 +250,20 @@ func (r *lockRound) reserveMeasured(ctx context.Context) {
 	if r.hasNothingToLock() {
 		return
 	}
-	until := earlier(budget.WaitDeadline(ctx), r.waitUntil)
-	bytes := int64(r.totalSize())
-	if bytes <= maxUnqueuedBytes {
-		bytes *= lockCopies
-	} else if err := r.t.reserveLockedBytes(ctx, until, bytes); err != nil {
-		r.failure = request.LimitError(err)
-		return
+	ctx, cancel := context.WithDeadline(ctx, r.waitUntil) // it holds locks meanwhile
+	defer cancel()
+	t := r.t
+	if t.lockMemory.Held() == 0 {
+		t.lockMemory = t.request.Memory.NewSibling()
 	}
-	if !r.t.request.Memory.Grow(ctx, until, r.t.baseMemory+bytes) {
-		r.failure = request.MemoryError()
+	size := int64(r.totalSize())
+	t.request.Memory.Expect(t.baseMemory + lockCopies*size)
+	err := t.lockMemory.Grow(ctx, (lockCopies-1)*size)
+	if err == nil {
+		err = t.request.Memory.Grow(ctx, t.baseMemory+size)
 	}
-}
-
-// reserveLockedBytes waits for a part of maxLockedBytes. The transaction keeps it until its last cleanup has
-// ended, because the releases outlast the request.
-func (t *transaction) reserveLockedBytes(ctx context.Context, until time.Time, bytes int64) error {
-	if bytes <= t.lockedBytes { // from an earlier attempt
-		return nil
-	}
-	t.releaseLockedBytes() // transactions that waited for more could otherwise block each other
-	release, err := t.m.lockedBytes.Hold(ctx, until, t.user, bytes)
 	if err != nil {
-		return err
-	}
-	t.endHold = release
-	t.lockedBytes = bytes
-	return nil
-}
-
-func (t *transaction) releaseLockedBytes() {
-	if t.lockedBytes > 0 {
-		t.endHold()
-		t.lockedBytes = 0
+		r.failure = request.LimitError(err)
 	}
 }
 

@@ -30,7 +30,7 @@ type LogPage struct {
 // ReadLog returns one page of the commit records. A listing includes every record that exists from its first
 // page to its last, provided that this node has current bucket settings at the first. memory is as in
 // quorum.ListOptions.
-func (m *Manager) ReadLog(ctx context.Context, cursor string, memory *budget.Share) (LogPage, error) {
+func (m *Manager) ReadLog(ctx context.Context, cursor string, memory *budget.Grant) (LogPage, error) {
 	position, err := m.parseLogCursor(cursor)
 	if err != nil || len(position.replicaCounts) == 0 {
 		return LogPage{}, err

@@ -35,7 +35,7 @@ type Registers interface {
 	NewLease(id register.TxnID) *quorum.Lease
 	Lock(ctx context.Context, key ring.Key, lock register.Lock, options quorum.LockOptions) (vclock.Object, *request.Error)
 	Release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error
-	ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Share) ([]vclock.Object, *request.Error)
+	ReadAll(ctx context.Context, keys []ring.Key, waitUntil time.Time, memory *budget.Grant) ([]vclock.Object, *request.Error)
 
 	SwapSlot(ctx context.Context, key ring.Key, revision uint64, value request.Value, startBy time.Time) (uint64, *request.Error)
 	ReadSlot(ctx context.Context, key ring.Key) (vclock.Object, *request.Error)
@@ -79,7 +79,6 @@ type Manager struct {
 	config        Config
 	registers     Registers
 	keysInFlight  *budget.Limit
-	lockedBytes   *budget.Queue // see maxLockedBytes
 	startQueues   startQueues
 	freeSlots     freeSlots
 	usedSlots     chan register.TxnID // see recycle
@@ -124,7 +123,6 @@ func New(config Config) *Manager {
 		config:       config,
 		registers:    config.Registers,
 		keysInFlight: budget.NewDividedLimit("txn_keys", maxKeysInFlight),
-		lockedBytes:  budget.NewQueue("txn_value_memory", maxLockedBytes),
 		usedSlots:    make(chan register.TxnID, maxUsedSlots),
 		startQueues:  startQueues{byKey: map[ring.Key][]*queuePlace{}},
 	}
@@ -149,7 +147,7 @@ func (m *Manager) Stats() Stats {
 }
 
 // Limits returns the limits on concurrent transactions, for metrics.
-func (m *Manager) Limits() []budget.Metered { return []budget.Metered{m.keysInFlight, m.lockedBytes} }
+func (m *Manager) Limits() []budget.Metered { return []budget.Metered{m.keysInFlight} }
 
 func (m *Manager) updateStats(update func(*Stats)) {
 	m.mu.Lock()
@@ -259,7 +257,7 @@ func (t *transaction) startCleanup(work func(ctx context.Context)) {
 func (t *transaction) dropReference() {
 	if t.references.Add(-1) == 0 {
 		t.m.keysInFlight.Release(t.user, len(t.keys))
-		t.releaseLockedBytes()
+		t.lockMemory.Release()
 	}
 }
 

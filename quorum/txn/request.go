@@ -26,7 +26,7 @@ type Request struct {
 
 	// Memory is charged with the values read and written, in addition to what it already holds. nil
 	// means no limit.
-	Memory *budget.Share
+	Memory *budget.Grant
 }
 
 // Operation is the part of a transaction that concerns one key.

@@ -43,7 +43,7 @@ func (t *transaction) runReadOnly(ctx context.Context) (Result, *request.Error) 
 	if e != nil {
 		return Result{}, notApplied(e)
 	}
-	result, _, e := t.evaluate(s.objects)
+	result, _, e := t.evaluate(ctx, s.objects)
 	return result, e
 }
 
@@ -76,7 +76,7 @@ func (s *snapshot) take(ctx context.Context) (e *request.Error) {
 }
 
 // read returns the registers of keys, in a form that can be compared with a later read.
-func (s *snapshot) read(ctx context.Context, keys []ring.Key, memory *budget.Share) ([]vclock.Object, *request.Error) {
+func (s *snapshot) read(ctx context.Context, keys []ring.Key, memory *budget.Grant) ([]vclock.Object, *request.Error) {
 	waitUntil := s.t.waitUntil
 	if len(s.t.keys) > 1 {
 		waitUntil = earlier(waitUntil, time.Now().Add(minHolderWait+s.t.m.commitLatency.reserve()))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -48,9 +49,9 @@ type transaction struct {
 	// baseMemory is how many bytes request.Memory held at the start.
 	baseMemory int64
 
-	// lockedBytes is its part of maxLockedBytes, which endHold returns.
-	lockedBytes int64
-	endHold     func()
+	// lockMemory holds the copies of locked values until the last cleanup has ended, because the releases
+	// outlast the request.
+	lockMemory budget.Grant
 
 	// references counts the call of Transact, and the cleanups that it has started.
 	references atomic.Int32
@@ -84,9 +85,7 @@ func (m *Manager) newTransaction(req Request) (*transaction, *request.Error) {
 		t.writes = true
 	}
 	t.lockedAt = make([]time.Time, len(t.keys))
-	if req.Memory != nil {
-		t.baseMemory = req.Memory.Taken
-	}
+	t.baseMemory = req.Memory.Held()
 	t.receipt = api.TxnReceipt{Keys: len(req.Operations), Ring: layout.Version()}
 	t.receipt.Coordinator, t.receipt.Region = m.registers.Origin(layout)
 	return t, nil
@@ -149,7 +148,7 @@ func (t *transaction) attempt(ctx context.Context, lock register.Lock) (Result, 
 		t.abandon(id, locked)
 		return Result{}, notApplied(e)
 	}
-	result, writes, e := t.evaluate(objects)
+	result, writes, e := t.evaluate(ctx, objects)
 	if e != nil {
 		t.abandon(id, locked)
 		return Result{}, e

@@ -51,7 +51,7 @@ func newCSVReader(s *source, limit int, options Options, keys *keyFinder) *csvRe
 	return r
 }
 
-func (r *csvReader) next(ctx context.Context, memory *budget.Reservation) (document, error) {
+func (r *csvReader) next(ctx context.Context, memory *budget.Grant) (document, error) {
 	if r.header == nil {
 		err := r.findHeader(ctx, memory)
 		if failure, ok := errors.AsType[*RecordError](err); ok {
@@ -80,7 +80,7 @@ func (r *csvReader) next(ctx context.Context, memory *budget.Reservation) (docum
 }
 
 // findHeader reads up to the first row that has the key's columns with one of the delimiters.
-func (r *csvReader) findHeader(ctx context.Context, memory *budget.Reservation) error {
+func (r *csvReader) findHeader(ctx context.Context, memory *budget.Grant) error {
 	var first row
 	runs := map[rune]rowRun{}
 	for range maxTitleRows + 1 {
@@ -175,7 +175,7 @@ type row struct {
 }
 
 // readRow returns the next row that is not empty.
-func (r *csvReader) readRow(ctx context.Context, memory *budget.Reservation) (row, error) {
+func (r *csvReader) readRow(ctx context.Context, memory *budget.Grant) (row, error) {
 	for followsBlank := false; ; followsBlank = true {
 		if err := r.finishLineEnding(ctx); err != nil {
 			return row{}, err

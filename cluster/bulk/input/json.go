@@ -22,7 +22,7 @@ type lineReader struct {
 	terms Terms
 }
 
-func (r *lineReader) next(ctx context.Context, memory *budget.Reservation) (document, error) {
+func (r *lineReader) next(ctx context.Context, memory *budget.Grant) (document, error) {
 	for {
 		line := r.line()
 		text, err := r.read(ctx, memory, r.limit, endOfLine)
@@ -78,7 +78,7 @@ type valueReader struct {
 	previous byte
 }
 
-func (r *valueReader) next(ctx context.Context, memory *budget.Reservation) (document, error) {
+func (r *valueReader) next(ctx context.Context, memory *budget.Grant) (document, error) {
 	if err := r.findValue(ctx); err != nil {
 		return document{}, err
 	}

@@ -97,7 +97,7 @@ type document struct {
 
 // documentReader reads one format. Its errors are those of Reader.Next.
 type documentReader interface {
-	next(context.Context, *budget.Reservation) (document, error)
+	next(context.Context, *budget.Grant) (document, error)
 }
 
 // Reader reads the records of one input. It must be used by one goroutine.
@@ -174,7 +174,7 @@ func (r *Reader) Blank() int64 { return r.source.blank }
 //
 // It adds a record of more than LargeRecord bytes to memory while that arrives, which may block. The caller
 // releases memory, also after an error. memory may be nil.
-func (r *Reader) Next(ctx context.Context, memory *budget.Reservation) (Record, error) {
+func (r *Reader) Next(ctx context.Context, memory *budget.Grant) (Record, error) {
 	rec, err := r.next(ctx, memory)
 	r.records++
 	line := rec.Line
@@ -188,7 +188,7 @@ func (r *Reader) Next(ctx context.Context, memory *budget.Reservation) (Record, 
 	return rec, err
 }
 
-func (r *Reader) next(ctx context.Context, memory *budget.Reservation) (Record, error) {
+func (r *Reader) next(ctx context.Context, memory *budget.Grant) (Record, error) {
 	doc, err := r.documents.next(ctx, memory)
 	if err != nil {
 		return Record{}, err

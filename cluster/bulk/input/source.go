@@ -124,7 +124,7 @@ func (s *source) consume(text []byte) {
 //
 // read skips a record of more than limit bytes, and returns a *RecordError. It adds one of more than
 // LargeRecord bytes to memory while that arrives, which may block.
-func (s *source) read(ctx context.Context, memory *budget.Reservation, limit int, findEnd func([]byte) int) ([]byte, error) {
+func (s *source) read(ctx context.Context, memory *budget.Grant, limit int, findEnd func([]byte) int) ([]byte, error) {
 	line := s.line()
 	maxWithEnding := limit + len("\r\n")
 	var pieces [][]byte

@@ -69,10 +69,10 @@ var raiseMaxProcs = sync.OnceFunc(func() {
 	runtime.GOMAXPROCS(maxProcs(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")))
 })
 
-// TuneRuntime configures the Go runtime for a node with an object cache of cacheSize bytes. It
-// raises GOMAXPROCS and, unless GOMEMLIMIT is set, keeps adjusting the soft memory limit until stop
+// TuneRuntime configures the Go runtime for a node with that many bytes of memory and of object cache.
+// It raises GOMAXPROCS and, unless GOMEMLIMIT is set, keeps adjusting the soft memory limit until stop
 // is called.
-func TuneRuntime(cacheSize int64) (stop func()) {
+func TuneRuntime(memory, cacheSize int64) (stop func()) {
 	raiseMaxProcs()
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
@@ -80,7 +80,7 @@ func TuneRuntime(cacheSize int64) (stop func()) {
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var tuner sync.WaitGroup
-	tuner.Go(func() { runMemoryLimitLoop(ctx, cacheSize) })
+	tuner.Go(func() { runMemoryLimitLoop(ctx, memory, cacheSize) })
 	return func() {
 		cancel()
 		tuner.Wait()
@@ -88,7 +88,7 @@ func TuneRuntime(cacheSize int64) (stop func()) {
 }
 
 // runMemoryLimitLoop samples the live heap and updates the soft memory limit until ctx ends.
-func runMemoryLimitLoop(ctx context.Context, cacheSize int64) {
+func runMemoryLimitLoop(ctx context.Context, memory, cacheSize int64) {
 	liveHeap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	var samples []int64
 	ticker := time.NewTicker(time.Minute / samplesPerMinute)
@@ -97,7 +97,7 @@ func runMemoryLimitLoop(ctx context.Context, cacheSize int64) {
 		metrics.Read(liveHeap)
 		samples = samples[max(0, len(samples)-samplesPerMinute):]
 		samples = append(samples, int64(liveHeap[0].Value.Uint64()))
-		debug.SetMemoryLimit(heapLimit(baselineHeap(samples), slices.Max(recentSamples(samples)), cacheSize, sysmem.Limit()))
+		debug.SetMemoryLimit(heapLimit(baselineHeap(samples), slices.Max(recentSamples(samples)), cacheSize, min(memory, sysmem.Limit())))
 
 		select {
 		case <-ctx.Done():

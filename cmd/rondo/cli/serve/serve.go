@@ -106,7 +106,7 @@ func serve(ctx context.Context, config node.Config, notifySocket string, logger 
 	// Neither a closed terminal nor a closed log pipe may terminate the node.
 	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 
-	stopTuning := TuneRuntime(config.Cache)
+	stopTuning := TuneRuntime(config.Memory, config.Cache)
 	defer stopTuning()
 	config.UnknownVariables = MisspelledVariables(os.Environ(), math.MaxInt)
 	if len(config.UnknownVariables) > 0 {
