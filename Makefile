@@ -276,8 +276,8 @@ upgrade-test: ## a rolling upgrade from the previous release, under load; needs 
 	$(SYSTEM_TEST) -run '^TestUpgradeFromPreviousRelease$$' ./internal/test/e2e
 
 .PHONY: burst
-burst: ## bursts of requests on nodes with 1 GiB; needs root. RONDO_EFFORT=nightly runs the whole table, RUN=TestBurst/SIZE/ROW a part
-	$(SYSTEM_TEST) -run '$(value RUN)' ./internal/test/burst $(BURSTFLAGS)
+burst: ## bursts and sustained loads on nodes with little memory; needs root. BURSTFLAGS=-cells=cut runs more, RONDO_EFFORT=nightly the whole table
+	$(SYSTEM_TEST) $(if $(filter nightly,$(RONDO_EFFORT)),-timeout 48h) -run '$(value RUN)' ./internal/test/burst $(BURSTFLAGS)
 
 .PHONY: clients
 clients: ## unit tests of the Python and TypeScript clients; needs python3-httpx, node, tsc

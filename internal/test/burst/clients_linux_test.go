@@ -56,6 +56,9 @@ func (r row) behaviors() []behavior {
 	if *combine {
 		return []behavior{combined}
 	}
+	if *planName != "all" {
+		return []behavior{fast, slow, quit, combined} // the plan names those that run
+	}
 	if r.traits&returnsValues == 0 && !r.isUpload() {
 		return []behavior{fast, quit} // the socket's buffer would hide a slow client from the node
 	}
@@ -119,7 +122,9 @@ func (c *cluster) newRequest(node *proc.Process, user *api.User, r row, number i
 		sign(request, user, r.operation)
 		return request
 	}
-	request.SetBasicAuth(user.Name, user.Password)
+	if c.setup.users {
+		request.SetBasicAuth(user.Name, user.Password)
+	}
 	request.Header.Set("Content-Type", "application/json")
 	if r.operation == "get" && r.awaitsWrite() {
 		request.Header.Set("If-None-Match", `"none"`)
@@ -174,6 +179,41 @@ func (r result) err() error {
 	return poll.Expect(r.outcome == succeeded, "%s: %.400s", r.outcome, r.detail)
 }
 
+// results are those of all requests of a load.
+type results []result
+
+func (all results) count(outcome string) int {
+	count := 0
+	for _, r := range all {
+		if r.outcome == outcome {
+			count++
+		}
+	}
+	return count
+}
+
+func (all results) failures() int { return len(all) - all.count(succeeded) }
+
+// examples returns the detail of one result for each outcome but success.
+func (all results) examples() map[string]string {
+	examples := map[string]string{}
+	for _, r := range all {
+		if r.outcome != succeeded {
+			examples[r.outcome] = fmt.Sprintf("%.600s", r.detail)
+		}
+	}
+	return examples
+}
+
+// String returns the number of results with each outcome.
+func (all results) String() string {
+	counts := map[string]int{}
+	for _, r := range all {
+		counts[r.outcome]++
+	}
+	return strings.TrimPrefix(fmt.Sprint(counts), "map")
+}
+
 var codePattern = regexp.MustCompile(`"(?:code":"|__type":"[^#]*#)(\w+)"`)
 
 // readResult discards a body. It looks for an error code near the start, even if the status is 200,
@@ -196,7 +236,11 @@ func readResult(status int, body io.Reader) result {
 }
 
 func (c *cluster) send(request *http.Request) result {
-	response, err := c.http.Do(withBody(request))
+	return sendWith(c.http, request)
+}
+
+func sendWith(client *http.Client, request *http.Request) result {
+	response, err := client.Do(withBody(request))
 	if err != nil {
 		return result{outcome: broken, detail: err.Error()}
 	}
@@ -216,9 +260,9 @@ func (c *cluster) probe(t *testing.T, r row) error {
 }
 
 // burst connects count clients, and then lets each send one request at the same moment.
-func (c *cluster) burst(t *testing.T, r row, b behavior, count int, patience time.Duration) []result {
+func (c *cluster) burst(t *testing.T, r row, b behavior, count int, patience time.Duration) results {
 	user := c.heavy
-	if r.traits&(needsAdmin|unshared) != 0 {
+	if r.traits&needsAdmin != 0 {
 		user = c.operator
 	}
 	// Clients share large requests, which bounds both the stored data and the time to sign them.
@@ -232,7 +276,7 @@ func (c *cluster) burst(t *testing.T, r row, b behavior, count int, patience tim
 	conns := make([]*conn, count)
 	for i := range conns {
 		conns[i] = c.connect(t, c.targets[i%len(c.targets)], r, b.ofClient(i))
-		defer conns[i].NetConn().Close()
+		defer conns[i].socket.Close()
 	}
 
 	results := make([]result, count)
@@ -259,19 +303,26 @@ func (c *cluster) burst(t *testing.T, r row, b behavior, count int, patience tim
 
 // conn is the connection of one client of a burst.
 type conn struct {
-	*tls.Conn
+	net.Conn // with TLS if the cluster has users
+	socket   *net.TCPConn
 	pipeline *pipeline.Conn // nil unless the connection was upgraded
 	isSlow   bool
 	received int // bytes
 }
 
 func (c *cluster) connect(t *testing.T, node *proc.Process, r row, b behavior) *conn {
-	dialer := &net.Dialer{Timeout: waitLimit}
-	secured, err := tls.DialWithDialer(dialer, "tcp", strings.TrimPrefix(node.URL(), "https://"), c.config.TLS)
+	plain, err := net.DialTimeout("tcp", net.JoinHostPort(node.Host, strconv.Itoa(node.HTTP)), waitLimit)
 	require.NoError(t, err)
+	conn := &conn{Conn: plain, socket: plain.(*net.TCPConn), isSlow: b == slow}
 	// With a larger buffer, the clients would spend the processors on uploads that are then refused.
-	require.NoError(t, secured.NetConn().(*net.TCPConn).SetWriteBuffer(128<<10))
-	conn := &conn{Conn: secured, isSlow: b == slow}
+	require.NoError(t, conn.socket.SetWriteBuffer(128<<10))
+	if c.setup.users {
+		ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+		defer cancel()
+		secured := tls.Client(plain, c.config.TLS)
+		require.NoError(t, secured.HandshakeContext(ctx))
+		conn.Conn = secured
+	}
 	if r.operation == "pipeline" {
 		require.NoError(t, pipeline.Handshake(conn, c.newRequest(node, c.heavy, row{target: "GET " + pipeline.Path}, 0)))
 		conn.pipeline, err = pipeline.NewConn(conn, func() {})
@@ -293,8 +344,8 @@ func (c *conn) Read(buffer []byte) (int, error) {
 
 // runClient sends a request, and disconnects after the response or the time of its stay.
 func (c *cluster) runClient(conn *conn, r row, request *http.Request, stay time.Duration) result {
-	defer conn.NetConn().Close()
-	disconnect := time.AfterFunc(stay, func() { conn.NetConn().Close() })
+	defer conn.socket.Close()
+	disconnect := time.AfterFunc(stay, func() { conn.socket.Close() })
 	if conn.isSlow && r.isUpload() {
 		request.Body = io.NopCloser(io.MultiReader(io.LimitReader(request.Body, request.ContentLength-1), pause(stay/2), request.Body))
 	}
@@ -377,8 +428,8 @@ type lightReport struct {
 // and through one that is only a replica. They run concurrently, so that each meets even a short burst.
 func (c *cluster) startLightClient(t *testing.T, beside row) (stop func() lightReport) {
 	requests := slices.Clone(lightRequests)
-	if beside.bucket == "mixed" && c.size <= 1<<20 {
-		// Stalled watchers stay for long, so they must leave memory for larger reads too.
+	if c.setup.users && beside.bucket == "mixed" && c.size <= 1<<20 {
+		// Stalled watchers stay for long, so they must leave memory for other users' larger reads too.
 		c.mustSend(t, row{target: "PUT /v1/kv/light-large/a", body: "$value"})
 		requests = append(requests, row{target: "GET /v1/kv/light-large/a"})
 	}

@@ -12,8 +12,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -25,14 +23,11 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
-	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 const (
-	memoryLimit = 1 << 30 // of each node, as in the Helm chart
-
 	// minKeys keeps the requests for the largest values from all waiting for one key.
 	minKeys = 4
 
@@ -44,6 +39,7 @@ const (
 // bucketSettings holds the buckets of the rows. "items" is a DynamoDB table.
 var bucketSettings = map[string]string{
 	"docs":      `{"index":["t"]}`,
+	"files":     `{"n":3}`,
 	"remote":    `{"n":1,"index":["t"]}`,
 	"sloppy":    `{"n":2,"sloppy":true}`,
 	"grouped":   `{"group":"/"}`,
@@ -58,12 +54,18 @@ var bucketSettings = map[string]string{
 		"AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"s","AttributeType":"S"}]}`,
 }
 
-// cluster is three secured nodes with values of one size.
+// cluster is three nodes with values of one size.
 type cluster struct {
-	nodes   []*proc.Process
-	targets []*proc.Process // share the clients of a burst; the first node by default
-	config  client.Config   // of the built-in admin
-	http    *http.Client    // for all requests but those of bursts
+	setup    setup
+	nodes    []*proc.Process
+	targets  []*proc.Process // share the clients of a burst; the first node by default
+	config   client.Config   // of the built-in admin
+	http     *http.Client    // for the operator and the light client
+	loadHTTP *http.Client    // for sustained loads
+
+	cgroups      map[*proc.Process]cgroup
+	killsAtStart map[*proc.Process]int // what the cgroup had counted when the node was last started
+	isCPULimited bool
 
 	size int    // of a value, in bytes
 	keys int    // in each bucket
@@ -78,57 +80,68 @@ type cluster struct {
 }
 
 // newCluster prepares a cluster without starting it.
-func newCluster(t *testing.T, program string, size int) *cluster {
+func newCluster(t *testing.T, s setup, size int) *cluster {
 	dir := t.TempDir()
-	nodes, err := proc.Loopback(program, dir, "burst", 3)
+	nodes, err := proc.Loopback(*binary, dir, "burst", 3)
 	require.NoError(t, err)
-	require.NoError(t, proc.Secure(nodes, filepath.Join(dir, "secret")))
+	if s.users {
+		require.NoError(t, proc.Secure(nodes, filepath.Join(dir, "secret")))
+	}
+	cgroups := map[*proc.Process]cgroup{}
 	for _, node := range nodes {
-		node.Prefix = []string{"sh", "-c", `echo $$ > "$0/cgroup.procs" && exec "$@"`, newCgroup(t)}
-		node.Env = []string{"GOMEMLIMIT=", "GOGC="}
+		cgroups[node] = newCgroup(t, s.memory)
+		node.Prefix = cgroups[node].commandPrefix()
+		node.Env = []string{"GOMEMLIMIT=", "GOGC=", "RONDO_DRAIN_DELAY=off"}
 	}
 	t.Cleanup(func() { assert.NoError(t, proc.KillAll(nodes)) })
 
 	config, err := nodes[0].Client()
 	require.NoError(t, err)
-	config.TLS.CurvePreferences = []tls.CurveID{tls.X25519} // handshakes take much of a cell's time
-	config.TLS.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+	if s.users {
+		config.TLS.CurvePreferences = []tls.CurveID{tls.X25519} // handshakes take much of a cell's time
+		config.TLS.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+	}
 	random := make([]byte, (size-len(`{"t":1,"text":""}`))/2)
 	rand.Read(random)
 	return &cluster{
-		nodes:   nodes,
-		targets: nodes[:1],
-		config:  config,
-		http:    &http.Client{Transport: &http.Transport{TLSClientConfig: config.TLS, MaxIdleConnsPerHost: len(lightRequests)}, Timeout: waitLimit},
-		size:    size,
-		keys:    max(minKeys, valuesPerBatch(size)),
-		text:    fmt.Appendf(nil, `"%x"`, random),
+		setup:        s,
+		nodes:        nodes,
+		targets:      nodes[:1],
+		config:       config,
+		http:         newHTTPClient(t, config.TLS, len(lightRequests), waitLimit),
+		loadHTTP:     newHTTPClient(t, config.TLS, *clients, time.Minute+waitLimit), // outlasts the longest timeout of a request
+		cgroups:      cgroups,
+		killsAtStart: map[*proc.Process]int{},
+		size:         size,
+		keys:         max(minKeys, valuesPerBatch(size)),
+		text:         fmt.Appendf(nil, `"%x"`, random),
 	}
 }
 
-// newCgroup returns the directory of a new cgroup with memoryLimit, and without swap.
-func newCgroup(t *testing.T) string {
-	root := "/sys/fs/cgroup"
-	limitFile := "memory.max"
-	swapFile := "memory.swap.max"
-	if _, err := os.Stat(root + "/memory/memory.limit_in_bytes"); err == nil { // cgroup v1
-		root += "/memory"
-		limitFile = "memory.limit_in_bytes"
-		swapFile = "memory.swappiness"
+func newHTTPClient(t *testing.T, config *tls.Config, connections int, timeout time.Duration) *http.Client {
+	transport := &http.Transport{TLSClientConfig: config, MaxIdleConnsPerHost: connections}
+	t.Cleanup(transport.CloseIdleConnections)
+	return &http.Client{Transport: transport, Timeout: timeout}
+}
+
+// limitCPU applies the setup's CPU limit. Between loads the nodes have none, so that they are filled sooner.
+func (c *cluster) limitCPU(t *testing.T) {
+	c.isCPULimited = true
+	c.setCores(t, c.setup.cores)
+}
+
+func (c *cluster) unlimitCPU(t *testing.T) {
+	c.isCPULimited = false
+	c.setCores(t, 0)
+}
+
+func (c *cluster) setCores(t *testing.T, cores float64) {
+	if c.setup.cores == 0 {
+		return // such a setup does not need the cpu controller
 	}
-	dir, err := os.MkdirTemp(root, "rondo-burst-")
-	if err != nil {
-		effort.Missing(t, "needs root, to create a cgroup: "+err.Error())
+	for _, group := range c.cgroups {
+		group.limitCPU(t, cores)
 	}
-	t.Cleanup(func() {
-		assert.NoError(t, poll.Wait(waitLimit, pollInterval, func() error { return os.Remove(dir) }))
-	})
-	if _, err := os.Stat(filepath.Join(dir, limitFile)); err != nil {
-		effort.Missing(t, "needs the memory controller of cgroups: "+err.Error())
-	}
-	require.NoError(t, os.WriteFile(filepath.Join(dir, limitFile), []byte(strconv.Itoa(memoryLimit)), 0))
-	_ = os.WriteFile(filepath.Join(dir, swapFile), []byte("0"), 0) // a kernel without swap lacks the file
-	return dir
 }
 
 // recreate starts the nodes without any earlier data, and adds the users and the light client's bucket.
@@ -140,7 +153,7 @@ func (c *cluster) recreate(t *testing.T) {
 	c.http.CloseIdleConnections()
 	c.tokens = map[string]string{}
 	c.probedRow = ""
-	start(t, c.nodes...)
+	c.start(t, c.nodes...)
 
 	var grants []string
 	for bucket := range bucketSettings {
@@ -153,10 +166,22 @@ func (c *cluster) recreate(t *testing.T) {
 	c.awaitLightClient(t)
 }
 
-func start(t *testing.T, nodes ...*proc.Process) {
+// start starts nodes under the CPU limit, from which Go derives its number of processors.
+func (c *cluster) start(t *testing.T, nodes ...*proc.Process) {
+	if !c.isCPULimited {
+		c.limitCPU(t)
+		defer c.unlimitCPU(t)
+	}
+	for _, node := range nodes {
+		c.killsAtStart[node] = c.cgroups[node].kills()
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
-	require.NoError(t, proc.StartAll(ctx, nodes))
+	err := proc.StartAll(ctx, nodes)
+	for _, node := range nodes {
+		require.False(t, c.wasKilled(node), "%s was KILLED for lack of memory while it started", node.Name)
+	}
+	require.NoError(t, err)
 }
 
 // awaitLightClient waits until each running node serves the light client.
@@ -171,6 +196,9 @@ func (c *cluster) awaitLightClient(t *testing.T) {
 }
 
 func (c *cluster) addUser(t *testing.T, name string, grants ...string) *api.User {
+	if !c.setup.users {
+		return &api.User{Name: name, AccessKey: name} // DynamoDB's requests are signed with any key
+	}
 	user, err := inspect.Ask(t.Context(), c.inspect(c.nodes[0]), func(ctx context.Context, node *client.Client) (*api.User, error) {
 		return admin.AddUser(ctx, node, name, api.UserChange{Grants: grants})
 	})
@@ -184,10 +212,14 @@ func (c *cluster) inspect(node *proc.Process) inspect.Node {
 
 // mustSend repeats a request of the operator until it succeeds, and returns the start of the response.
 func (c *cluster) mustSend(t *testing.T, r row) string {
-	node := c.running()[0]
 	var last result
 	poll.Until(t, r.target+r.operation, waitLimit, pollInterval, func() error {
-		last = c.send(c.newRequest(node, c.operator, r, 0))
+		for _, node := range c.nodes {
+			require.False(t, c.wasKilled(node), "%s was KILLED for lack of memory before the load", node.Name)
+		}
+		running := c.running()
+		require.NotEmpty(t, running, "running nodes")
+		last = c.send(c.newRequest(running[0], c.operator, r, 0))
 		return last.err()
 	})
 	return last.detail
@@ -224,10 +256,15 @@ func (c *cluster) fill(t *testing.T, bucket string) {
 		// Small values make a stream read many keys at once, and then it meets the large ones.
 		c.mustSend(t, row{target: target, body: "[" + repeat(`{"put":"small/$i","value":1}`, ",", 0, 600) + "]"})
 	}
+	c.fillRange(t, bucket, 0, c.keys)
+}
+
+// fillRange writes the keys from g/first up to, but not including, g/end.
+func (c *cluster) fillRange(t *testing.T, bucket string, first, end int) {
 	step := valuesPerBatch(c.size)
-	for first := 0; first < c.keys; first += step {
-		puts := repeat(`{"put":"g/$i","value":$value}`, ",", first, min(first+step, c.keys))
-		c.mustSend(t, row{target: target, body: "[" + puts + "]"})
+	for ; first < end; first += step {
+		puts := repeat(`{"put":"g/$i","value":$value}`, ",", first, min(first+step, end))
+		c.mustSend(t, row{target: "POST /v1/kv/" + bucket + "?timeout=20s", body: "[" + puts + "]"})
 	}
 }
 
@@ -279,23 +316,4 @@ func (c *cluster) awaitIdle(t *testing.T, nodes []*proc.Process) error {
 		}
 	}
 	return nil
-}
-
-func (c *cluster) resetPeaks(t *testing.T) {
-	for _, node := range c.running() {
-		require.NoError(t, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", node.PID()), []byte("5"), 0))
-	}
-}
-
-// peaks returns each node's highest resident memory since resetPeaks in MiB, or 0 if it has died.
-func (c *cluster) peaks() []int {
-	var peaks []int
-	for _, node := range c.nodes {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", node.PID()))
-		_, rest, _ := strings.Cut(string(status), "VmHWM:")
-		var kibibytes int
-		_, _ = fmt.Sscan(rest, &kibibytes)
-		peaks = append(peaks, kibibytes>>10)
-	}
-	return peaks
 }

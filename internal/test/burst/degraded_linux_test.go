@@ -4,8 +4,6 @@ package burst
 
 import (
 	"cmp"
-	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,7 +18,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
-	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
@@ -33,18 +30,23 @@ const degradedBytes = 512 << 20
 type condition struct {
 	name    string
 	fill    func(c *cluster, t *testing.T, bucket string)
-	running int // how many nodes are started for the burst
-	targets int // how many of them share its clients, as behind a load balancer
+	running int    // how many nodes are started for the burst
+	targets int    // how many of them share its clients, as behind a load balancer
+	repair  string // the setting of that name during the burst
 	rows    string
 }
 
 var conditions = []condition{
-	{"restarted", (*cluster).fill, 3, 3, "get remote-get explain list-values put-small add-sibling patch linearizable-patch txn-read-write"},
-	{"missed", (*cluster).fillWithoutFirstNode, 3, 1, "get index-values delete feed patch linearizable-get"},
-	{"outdated", (*cluster).replaceWithoutFirstNode, 3, 1, "get explain list-values put-small patch linearizable-get linearizable-patch"},
-	{"diverged", (*cluster).fillEachNodeAlone, 3, 1, "get-all lww-get-all"},
-	{"failover", (*cluster).fillWithoutFirstNode, 2, 2, "linearizable-patch linearizable-put-small txn-read-write"},
-	{"hinted", (*cluster).fillWithoutLastNode, 2, 2, "sloppy-get sloppy-put-small sloppy-add-sibling index-beside-hints"},
+	{"restarted", (*cluster).fill, 3, 3, "none", "get remote-get explain list-values put-small add-sibling patch linearizable-patch txn-read-write"},
+	{"missed", (*cluster).fillWithoutFirstNode, 3, 1, "none", "get index-values delete feed patch linearizable-get"},
+	{"outdated", (*cluster).replaceWithoutFirstNode, 3, 1, "none", "get explain list-values put-small patch linearizable-get linearizable-patch"},
+	{"diverged", (*cluster).fillEachNodeAlone, 3, 1, "none", "get-all lww-get-all get list-values put-small delete"},
+	{"failover", (*cluster).fillWithoutFirstNode, 2, 2, "none", "linearizable-patch linearizable-put-small txn-read-write"},
+	{"hinted", (*cluster).fillWithoutLastNode, 2, 2, "none", "sloppy-get sloppy-put-small sloppy-add-sibling index-beside-hints"},
+
+	// Hinted handoff and anti-entropy move the same values as the burst.
+	{"returning", (*cluster).fillWithoutFirstNode, 3, 3, "all", "get list-values delete put-small put batch-put patch linearizable-get"},
+	{"converging", (*cluster).fillEachNodeAlone, 3, 3, "all", "get-all get list-values delete put-small put lww-get-all"},
 }
 
 // siblingRows are tiny requests that keep a large value, and so store it again. TestBurst has so few keys that
@@ -67,68 +69,72 @@ var hintedRows = []row{
 	{"index-beside-hints", "list", "sloppy", "GET /v1/kv/light?by=t&is=$client", "", needsAdmin},
 }
 
-// TestDegraded has a subtest SIZE/CONDITION/ROW for each cell.
+// TestDegraded has a subtest SETUP/SIZE/CONDITION/ROW for each cell.
 func TestDegraded(t *testing.T) {
-	program := programUnderTest(t)
-	for _, size := range sizes {
-		if size.name != "1MiB" && size.name != "16MiB" {
-			continue
-		}
-		runSelected(t, size.name, func(t *testing.T) {
-			for _, state := range conditions {
-				runSelected(t, state.name, func(t *testing.T) { testCondition(t, program, size.bytes, state) })
+	forEachSetup(t, func(t *testing.T, s setup) {
+		for _, size := range sizes {
+			if size.name != "1MiB" && size.name != "16MiB" {
+				continue
 			}
-		})
-	}
+			runSelected(t, size.name, func(t *testing.T) {
+				for _, state := range conditions {
+					runSelected(t, state.name, func(t *testing.T) { testCondition(t, s, size.bytes, state) })
+				}
+			})
+		}
+	})
 }
 
 // TestRetriesOnDivergedReplicas lets the clients retry until each has read its key. Unlike in a single burst, the
 // work that their failed requests leave behind can add up.
 func TestRetriesOnDivergedReplicas(t *testing.T) {
-	effort.Require(t, effort.Nightly)
+	forEachSetup(t, testRetriesOnDivergedReplicas)
+}
+
+func testRetriesOnDivergedReplicas(t *testing.T, s setup) {
 	r := rowNamed(t, "get-all")
-	c := newDegradedCluster(t, programUnderTest(t), 1<<20-margin)
+	c := newDegradedCluster(t, s, 1<<20-margin)
 	c.recreate(t)
 	c.createBucket(t, r.bucket)
 	c.fillEachNodeAlone(t, r.bucket)
 	require.NoError(t, proc.KillAll(c.nodes))
-	start(t, c.nodes...)
+	c.start(t, c.nodes...)
 	c.awaitLightClient(t)
-	c.resetPeaks(t)
-	c.http.Transport = &http.Transport{TLSClientConfig: c.config.TLS, MaxIdleConnsPerHost: *clients} // retries need no handshake
 
-	began := time.Now()
 	failures := make([]error, *clients)
-	var running sync.WaitGroup
-	for i := range failures {
-		request := c.newRequest(c.nodes[0], c.heavy, r, i)
-		running.Go(func() {
-			failures[i] = poll.Wait(5*time.Minute, time.Second, func() error { return c.send(request).err() })
-		})
-	}
-	running.Wait()
-	t.Logf("the clients have ended after %v, peak MiB %v", time.Since(began).Round(time.Second), c.peaks())
-
-	for _, node := range c.nodes {
-		require.True(t, node.Running(), "%s was killed, or has crashed:\n%s", node.Name, node.LogTail(3))
-	}
-	assert.Less(t, slices.Max(c.peaks()), 900, "peak MiB, because a kill just above that depends on the garbage collector's timing")
+	peaks := c.underLoad(t, c.nodes, r, func() {
+		began := time.Now()
+		var running sync.WaitGroup
+		for i := range failures {
+			running.Go(func() {
+				failures[i] = poll.Wait(5*time.Minute, time.Second, func() error { return c.sendLoad(c.nodes[0], r, i).err() })
+			})
+		}
+		running.Wait()
+		t.Logf("the clients have ended after %v", time.Since(began).Round(time.Second))
+	})
+	assert.Less(t, highestPercent(peaks), highPercent, "the highest peak, in percent of the limit")
 	assert.NoError(t, cmp.Or(failures...), "the first client that has not read its key")
 }
 
 // newDegradedCluster is newCluster for up to degradedBytes of values, without background repair.
-func newDegradedCluster(t *testing.T, program string, size int) *cluster {
-	c := newCluster(t, program, size)
+func newDegradedCluster(t *testing.T, s setup, size int) *cluster {
+	c := newCluster(t, s, size)
 	c.keys = min(*clients, degradedBytes/size)
-	c.text = fmt.Appendf(nil, `"%s"`, strings.Repeat("x", len(c.text)-2)) // takes less time to store, and as much memory
-	for _, node := range c.nodes {
-		node.Args = []string{"--repair=none"} // or the condition would end before the burst
-	}
+	c.makeTextCompressible()
+	c.setRepair("none") // or the condition would end before the burst
 	return c
 }
 
-func testCondition(t *testing.T, program string, size int, state condition) {
-	c := newDegradedCluster(t, program, size)
+// setRepair chooses the background repair of the nodes from their next start.
+func (c *cluster) setRepair(tasks string) {
+	for _, node := range c.nodes {
+		node.Args = []string{"--repair=" + tasks}
+	}
+}
+
+func testCondition(t *testing.T, s setup, size int, state condition) {
+	c := newDegradedCluster(t, s, size)
 	c.targets = c.nodes[:state.targets]
 
 	savedBucket := ""
@@ -138,6 +144,7 @@ func testCondition(t *testing.T, program string, size int, state condition) {
 			// A burst repairs what it reads, so each starts from a copy of the data directories.
 			if savedBucket != r.bucket {
 				savedBucket = ""
+				c.setRepair("none")
 				c.recreate(t)
 				c.createBucket(t, r.bucket)
 				state.fill(c, t, r.bucket)
@@ -145,9 +152,18 @@ func testCondition(t *testing.T, program string, size int, state condition) {
 				savedBucket = r.bucket
 			}
 			c.copyData(t, ".saved", "")
-			start(t, c.nodes[:state.running]...)
-			c.awaitLightClient(t)
-			c.writeSmallKeys(t)
+			c.setRepair(state.repair)
+			if state.repair == "none" {
+				c.start(t, c.nodes[:state.running]...)
+				c.awaitLightClient(t)
+				c.writeSmallKeys(t)
+			} else {
+				// The burst must begin before the repair has got far.
+				c.limitCPU(t)
+				defer c.unlimitCPU(t)
+				c.start(t, c.nodes[:state.running]...)
+				c.awaitLightClient(t)
+			}
 			testOneBurst(t, c, c.nodes[:state.running], r, combined)
 		})
 	}
@@ -211,7 +227,7 @@ func (c *cluster) fillEachNodeAlone(t *testing.T, bucket string) {
 	step := valuesPerBatch(c.size)
 	for _, node := range c.nodes {
 		require.NoError(t, proc.KillAll(c.nodes))
-		start(t, c.nodes...) // a node does not become ready alone
+		c.start(t, c.nodes...) // a node does not become ready alone
 		for _, other := range c.nodes {
 			if other != node {
 				require.NoError(t, other.Kill())

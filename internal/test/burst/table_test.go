@@ -37,7 +37,6 @@ const (
 	returnsValues traits = 1 << iota
 	deletes              // the bucket must be filled again for each burst
 	needsAdmin           // grants on buckets are not enough
-	unshared             // sent by an admin, who may use all of each limit, as in a cluster without users
 )
 
 const (
@@ -92,7 +91,6 @@ var rows = []row{
 	// The writes come last, so that the reads see the same data whichever rows are selected.
 	{"patch", "patch", "merged", "PATCH /v1/kv/merged/$key", `{"n":$client}`, 0},
 	{"batch-patch", "batch", "merged", "POST /v1/kv/merged", `[<{"patch":"g/$i","value":{"n":$client}}>]`, 0},
-	{"batch-patch-unshared", "batch", "merged", "POST /v1/kv/merged", `[<{"patch":"g/$i","value":{"n":$client}}>]`, unshared},
 	{"batch-delete", "batch", "docs", "POST /v1/kv/docs", `[<{"delete":"g/$i"}>]`, deletes},
 	{"delete", "delete", "docs", "DELETE /v1/kv/docs/$key", "", deletes},
 	{"delete-prefix", "bulkDelete", "docs", "DELETE /v1/kv/docs?prefix=g/", "", deletes},
