@@ -13,16 +13,13 @@ import (
 // maxDiskWork limits those goroutines, for each lane.
 const maxDiskWork = 3072
 
-// reserveForDisk waits for the memory of values that are about to be passed to startDiskWork. It is in the replica's
+// reserveForDisk waits for the memory of values that are about to be passed to the store. It is in the replica's
 // stage, so that large requests can continue with the other owners while this disk stalls.
 func (c *Coordinator) reserveForDisk(ctx context.Context, bytes int) (*budget.Grant, error) {
 	if bytes < minReservedBytes {
 		return nil, nil
 	}
 	memory := c.config.Memory.Replica.NewGrant("")
-	if forwarded := budget.GrantOf(ctx); forwarded != nil { // its message is in the same stage
-		memory = forwarded.NewSibling()
-	}
 	return &memory, memory.Grow(ctx, int64(bytes))
 }
 

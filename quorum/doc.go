@@ -70,7 +70,8 @@
 //	sample_*.go                 what weaker consistency levels would save and miss
 //	write_distribution.go       sends an object to another region only once
 //	read_memory.go              reserves memory before replicas return objects
-//	write_memory.go             limits the memory of writes that read large objects
+//	write_memory.go             reserves memory for the copies of writes, and for the objects that they replace
+//	disk_work.go                limits the work that waits for the local disk
 //	forward_messages.go         the encoding of forwarded writes and their results
 //	calls.go                    single messages to replicas
 //	receipt.go, *errors.go      receipts and error messages
@@ -97,4 +98,5 @@
 //   - A write that may have been applied is never coordinated a second time, unless it is
 //     linearizable and either has an idempotency key or changes nothing.
 //   - No request waits for the local disk longer than its deadline.
+//   - Work waits for memory in the order of budget.Stages, and never under the lock of a key in the store.
 package quorum

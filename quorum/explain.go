@@ -102,7 +102,9 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key, memory *budget.
 	for i := range states {
 		bytes += int64(states[i].size)
 	}
-	if err := memory.Grow(ctx, bytes); err != nil {
+	waitCtx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	if err := memory.Grow(waitCtx, bytes); err != nil {
 		e := request.LimitError(err)
 		e.Outcome = ""
 		return Explanation{}, e

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -220,10 +221,9 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 	}
 
 	var sent, open tally.Set
-	var localRefusal error
+	var localRefusal *request.Error
 	replies := make(chan writeReply, len(a.results))
 	now := time.Now()
-	writeCtx := deadlineContext{now.Add(backgroundTimeout)}
 	send := func(i int) {
 		sent |= 1 << i
 		open |= 1 << i
@@ -232,10 +232,11 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 			write.object = nil
 			write.sync = true
 		}
+		writeCtx := ctx // nothing accounts for the object once the read has ended
+		if i != a.target.self {
+			writeCtx = deadlineContext{now.Add(backgroundTimeout)}
+		}
 		if err := a.c.sendWrite(writeCtx, &a.target, write, now, replies); err != nil {
-			if i == a.target.self {
-				localRefusal = err
-			}
 			replies <- writeReply{index: i, replicaResult: replicaResult{err: err}}
 		}
 	}
@@ -249,7 +250,7 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 		if short := need.Shortfall(done | open); short != 0 {
 			next := a.firstRepairable(short &^ (sent | done))
 			if next < 0 && localRefusal != nil {
-				return request.LimitError(localRefusal)
+				return localRefusal
 			}
 			if next < 0 {
 				return a.repairError(need, done, nil)
@@ -261,6 +262,9 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 		select {
 		case reply := <-replies:
 			open &^= 1 << reply.index
+			if refusal, ok := errors.AsType[*request.Error](reply.err); ok {
+				localRefusal = refusal
+			}
 			if reply.err != nil {
 				a.results[reply.index].err = reply.err
 				continue

@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -12,6 +14,30 @@ import (
 // minReservedBytes is the size below which the copies of an object need no reservation. Batches may have thousands
 // of such writes and repairs in progress.
 const minReservedBytes = 16 << 10
+
+// forwardedUser holds the messages of forwarded writes in the replica's stage.
+const forwardedUser = "(forwarded writes)"
+
+// adoptMessage takes over the memory of a forwarded message from the grant of ctx. The caller must release the
+// result, which may be nil.
+//
+// The message has arrived in the replica's stage, but its writes wait for the coordinator's, and for the replica's
+// stage of other nodes. That is against their order. So it gets a user of its own, as no single user can stop the
+// others. It then no longer holds back further messages either, so those are refused at some point.
+func (c *Coordinator) adoptMessage(ctx context.Context) (*budget.Grant, error) {
+	received := budget.GrantOf(ctx)
+	stage := c.config.Memory.Replica
+	if received.Held() == 0 || stage == nil {
+		return nil, nil
+	}
+	if stage.Used()-received.Held() > 2*stage.Size() {
+		return nil, &message.Refusal{Text: stage.Refuse().Error(), Kind: health.Overloaded}
+	}
+	memory := stage.NewGuaranteedGrant(forwardedUser)
+	memory.TryGrow(received.Held())
+	received.Release()
+	return &memory, nil
+}
 
 // copiesOfWrite returns the memory of a write: its value once, and its object once for each replica.
 func copiesOfWrite(t *target, valueBytes, objectBytes int) int64 {
