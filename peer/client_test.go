@@ -115,7 +115,7 @@ func TestCalls(t *testing.T) {
 	assert.Zero(t, s.StrayReplies)
 	eventually(t, "a server at rest", func() error {
 		inFlight, queued := atWork(server)
-		return errors.Join(poll.Equal(0, inFlight), poll.Equal(0, queued), poll.Equal(0, server.smallBudget.Used()+server.largeBudget.Used()), poll.Equal(2, connections(server)))
+		return errors.Join(poll.Equal(0, inFlight), poll.Equal(0, queued), poll.Equal(0, server.config.Memory.Used()), poll.Equal(2, connections(server)))
 	})
 }
 

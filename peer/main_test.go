@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -86,6 +87,9 @@ const (
 func openServer(t testing.TB, h *handler, change func(*Config)) *Server {
 	t.Helper()
 	config := Config{Cluster: "test", Self: idB, Handler: h}
+	if _, isTest := t.(*testing.T); isTest {
+		config.Memory = budget.NewStage("replica_memory", 64<<20) // as on a node with 1 GiB
+	}
 	if change != nil {
 		change(&config)
 	}

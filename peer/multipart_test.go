@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -52,7 +53,7 @@ func withMultipart(t *testing.T, test func(t *testing.T, m multipartTest)) {
 		receiver := openServer(t, &handler{call: echo}, func(c *Config) {
 			c.Self = idC
 			c.Listener = listeners[idC]
-			c.MaxInFlight = 1 << 20
+			c.Memory = budget.NewStage("replica_memory", 1<<20)
 		})
 		test(t, multipartTest{t: t, caller: clientOf(idA), receiver: receiver})
 

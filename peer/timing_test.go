@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -395,7 +396,7 @@ func TestInFlightBudget(t *testing.T) {
 			done func(error),
 		) {
 			time.AfterFunc(10*time.Second, func() { done(nil) })
-		}}, func(c *Config) { c.MaxInFlight = 400_000 },
+		}}, func(c *Config) { c.Memory = budget.NewStage("replica_memory", 100_000) },
 		func(t *testing.T, pipes *pipes, server *Server, client *Client) {
 			results := make(chan error, 5)
 			send := func(size int) {
@@ -424,7 +425,7 @@ func TestInFlightBudget(t *testing.T) {
 // A peer that announces large messages and sends little of them takes no memory from others, and is
 // disconnected after a while.
 func TestAnnouncedMessages(t *testing.T) {
-	bubble(t, &handler{}, func(c *Config) { c.MaxInFlight = 64 << 20 },
+	bubble(t, &handler{}, nil,
 		func(t *testing.T, pipes *pipes, server *Server, client *Client) {
 			announced := append(binary.BigEndian.AppendUint32(nil, MaxFrame-lengthSize), make([]byte, 2*readBuffer)...)
 			began := time.Now()
@@ -485,4 +486,26 @@ func TestLongMessages(t *testing.T) {
 		_, _, err := read(within(t, time.Minute), client, someKey)
 		assert.NoError(t, err, "a read of 32 MiB")
 	})
+}
+
+// The handler may give up the memory of a large payload early, and the server releases it otherwise.
+func TestCallGetsTheGrantOfItsPayload(t *testing.T) {
+	const size = 1 << 20
+	for _, releasesEarly := range []bool{false, true} {
+		h := &handler{call: func(ctx context.Context, _ ring.NodeID, _ uint64, _ Op, _ []byte) ([]byte, error) {
+			assert.GreaterOrEqual(t, budget.GrantOf(ctx).Held(), int64(size))
+			if releasesEarly {
+				budget.GrantOf(ctx).Release()
+			}
+			return nil, nil
+		}}
+		bubble(t, h, nil, func(t *testing.T, _ *pipes, server *Server, client *Client) {
+			for range 3 { // jobs are recycled
+				_, err := client.Call(within(t, time.Second), idB, 1, OpCoordinate, make([]byte, size))
+				require.NoError(t, err)
+				synctest.Wait()
+				assert.Zero(t, server.config.Memory.Used())
+			}
+		})
+	}
 }

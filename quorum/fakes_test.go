@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,10 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/peer"
@@ -276,6 +279,12 @@ func (n *memNode) start(config Config) {
 	if config.Logger == nil {
 		config.Logger = n.cluster.logger.With("on", n.name())
 	}
+	config.Memory = budget.Stages{ // as on a node with 1 GiB
+		Client:      budget.NewStage("request_memory", 96<<20),
+		Coordinator: cmp.Or(config.Memory.Coordinator, budget.NewStage("coordinator_memory", 64<<20)),
+		Finish:      budget.NewStage("finish_memory", 32<<20),
+		Replica:     budget.NewStage("replica_memory", 64<<20),
+	}
 	if config.PromisesFrom == nil {
 		config.PromisesFrom = n.promisesFrom.Load
 	}
@@ -291,7 +300,32 @@ func (n *memNode) serving() *Coordinator {
 	return n.coordinator
 }
 
-// close closes all coordinators, and waits for the messages in flight.
+// memory returns the stages of the node's current coordinator.
+func (n *memNode) memory() budget.Stages { return n.serving().config.Memory }
+
+// occupy holds bytes of a stage, as other requests would, until the grant is released.
+func occupy(stage *budget.Stage, bytes int64) *budget.Grant {
+	grant := stage.NewGuaranteedGrant("")
+	grant.TryGrow(bytes)
+	return &grant
+}
+
+// exhaust occupies a stage, including what it keeps for small and medium requests. release may be called repeatedly.
+func exhaust(stage *budget.Stage) (release func()) {
+	grants := []*budget.Grant{occupy(stage, stage.Size())}
+	for _, fraction := range []int64{16, 128} {
+		for range fraction / 8 {
+			grants = append(grants, occupy(stage, stage.Size()/fraction))
+		}
+	}
+	return sync.OnceFunc(func() {
+		for _, grant := range grants {
+			grant.Release()
+		}
+	})
+}
+
+// close closes all coordinators, waits for the messages in flight, and checks that all memory is free.
 func (c *cluster) close() {
 	for _, n := range c.nodes {
 		n.coordinator.Close()
@@ -300,6 +334,13 @@ func (c *cluster) close() {
 	c.group.Wait()
 	for _, n := range c.nodes {
 		n.store.background.Wait()
+	}
+	for _, n := range c.nodes {
+		memory := n.memory()
+		assert.Zero(c.t, memory.Client.Used(), "request_memory of %s", n.name())
+		assert.Zero(c.t, memory.Coordinator.Used(), "coordinator_memory of %s", n.name())
+		assert.Zero(c.t, memory.Finish.Used(), "finish_memory of %s", n.name())
+		assert.Zero(c.t, memory.Replica.Used(), "replica_memory of %s", n.name())
 	}
 }
 
@@ -511,7 +552,15 @@ func (n *memNode) Call(ctx context.Context, to ring.NodeID, layout uint64, op pe
 			"read_batch": r.serving().Replica().HandleReadBatch, "prepare": r.serving().Replica().HandlePrepare,
 			"forwarded_batch": r.serving().HandleForwardedBatch, "lease": r.serving().linearizable.HandleLeaseUpdate,
 		}
-		return handle[class](remoteContext{ctx}, n.id, layout, slices.Clone(request))
+
+		// As in package peer, a large message waits for its memory, and the handler gets that grant.
+		const largeMessage = 128 << 10
+		memory := r.memory().Replica.NewGrant("")
+		defer memory.Release()
+		if len(request) > largeMessage && memory.Add(ctx, int64(len(request))) != nil {
+			return nil, &netError{health.Timeout, true}
+		}
+		return handle[class](budget.WithGrant(remoteContext{ctx}, &memory), n.id, layout, slices.Clone(request))
 	})
 }
 

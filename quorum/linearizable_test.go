@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
@@ -225,14 +224,13 @@ func TestBlindWriteAfterBucketBecameLinear(t *testing.T) {
 	})
 }
 
-// A linearizable write that exceeds the memory budget fails as not applied.
+// A linearizable write that gets no memory fails as not applied.
 func TestNoMemoryForRegister(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, key := newLinear(t, 3)
 		defer c.close()
-		node, memory := c.owners(key)[0], budget.NewStage("test", 1<<20)
-		node.start(Config{Memory: memory})
-		memory.TryAcquire(900_000, 0)
+		node := c.owners(key)[0]
+		defer exhaust(node.memory().Coordinator)()
 		_, err := node.coordinator.Put(t.Context(), key, text(strings.Repeat("x", 100_000)), WriteOptions{})
 		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeOverloaded).Outcome)
 		allShow(t, c, key)

@@ -153,7 +153,7 @@ func TestPagesOfMixedSizesStayWithinTheirMemory(t *testing.T) {
 						options.Memory = &own
 						page, err := c.node(1).coordinator.List(t.Context(), "orders", options)
 						require.NoError(t, err)
-						require.Less(t, own.Taken, int64(6*largeSize), "bytes held by a page")
+						require.Less(t, own.Held(), int64(6*largeSize), "bytes held by a page")
 						listed = append(listed, page.Keys...)
 						options.Cursor = page.Cursor
 					}

@@ -224,7 +224,7 @@ func TestListWithStalledNode(t *testing.T) {
 	})
 }
 
-// A page with values ends before it exceeds the memory budget.
+// A page with values ends before it exceeds its stage.
 func TestListWithLittleMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -273,7 +273,7 @@ func TestPageReadsOnlyTheValuesThatFit(t *testing.T) {
 	})
 }
 
-// A key that takes most of the memory budget can be read, so it must also be possible to back it up.
+// A key that takes most of its stage can be read, so it must also be possible to back it up.
 func TestLargeKeyIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

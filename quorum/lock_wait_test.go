@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -135,13 +136,44 @@ func TestReleaseHasReservedCapacity(t *testing.T) {
 		for _, c := range []*Coordinator{k.leader, k.other} {
 			c.writes.limit = budget.NewLimit("writes", 0)
 			c.locks.limit = budget.NewLimit("txn_locks", 0)
-			c.config.Memory = budget.NewStage("test", 1)
-			c.config.Memory.TryAcquire(1, 0)
-			c.diskWork = c.config.Memory
+			c.diskWork = budget.NewLimit("disk_queue", 0)
+			defer exhaust(c.config.Memory.Coordinator)()
 		}
-		write := register.TxnWrite{Version: vclock.Sibling{Time: k.registers.LockTime() + 10, Value: []byte("new")}}
+		value := strings.Repeat("x", 100<<10)
+		write := register.TxnWrite{Version: vclock.Sibling{Time: k.registers.LockTime() + 10, Value: []byte(value)}}
 		require.Nil(t, k.registers.Release(t.Context(), k.key, k.holder.Txn, &write))
-		allShow(t, k.cluster, k.key, "new")
+		allShow(t, k.cluster, k.key, value)
+	})
+}
+
+// The holder needs the leader's memory to lock another key, and to release both.
+func TestWaitersLeaveMemoryForTheHolder(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		large := textOfSize(4 << 20)
+		var second ring.Key
+		for i := 0; second.Name == "" || k.owners(second)[0].coordinator != k.leader; i++ {
+			second = ring.NewKey(k.key.Bucket, fmt.Sprint(i))
+		}
+		mustWrite(t, k.owners(second)[0], second, large, WriteOptions{})
+
+		var waiters sync.WaitGroup
+		for range 32 {
+			waiters.Go(func() {
+				if _, err := k.other.Put(t.Context(), k.key, large, WriteOptions{}); err != nil {
+					assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeOverloaded).Outcome)
+				}
+			})
+			synctest.Wait()
+		}
+		require.Greater(t, k.leader.linearizable.LockWaiters(), 1)
+
+		start := time.Now()
+		_, e := k.registers.Lock(t.Context(), second, k.holder, LockOptions{})
+		assert.Nil(t, e)
+		assert.Nil(t, k.registers.Release(t.Context(), second, k.holder.Txn, nil))
+		k.release(k.holder)
+		assert.Zero(t, time.Since(start))
+		waiters.Wait()
 	})
 }
 
@@ -174,11 +206,11 @@ func TestLockQueueLimits(t *testing.T) {
 	}{
 		"one key":      {keys: 1, want: maxWaitersPerKey},
 		"requests":     {keys: 100, want: maxWaitingRequests},
-		"large values": {size: maxWaitingBytes / 4, keys: 100, want: 4},
+		"large values": {size: 8 << 20, keys: 100, want: 4},
 		"locks":        {priority: register.Lock{Txn: register.TxnID{N: 3}}, keys: 100, want: maxWaitingLocks},
 	} {
 		t.Run(name, func(t *testing.T) {
-			queues := newLockQueues()
+			queues := newLockQueues(budget.NewStage("coordinator_memory", 64<<20))
 			for range 2 { // leaving must return everything
 				var joined []*lockWaiter
 				for i := range 2 * test.want {

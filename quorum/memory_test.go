@@ -80,7 +80,8 @@ func TestBatchReplacesLargeValuesOneAtATime(t *testing.T) {
 				assert.LessOrEqual(t, peakLargeReads(c), len(c.nodes), "one for each coordinator")
 
 				for _, n := range c.nodes {
-					require.NoError(t, n.coordinator.replacedMemory.Acquire(t.Context(), "", maxReplacedBytes), "a write has kept its memory")
+					require.Zero(t, n.memory().Coordinator.Used(), "a write has kept its memory")
+					defer exhaust(n.memory().Coordinator)()
 				}
 				writes := replaceInBatch(t, c, keys)
 				for _, w := range writes[:smallKeys] {
@@ -88,7 +89,7 @@ func TestBatchReplacesLargeValuesOneAtATime(t *testing.T) {
 				}
 				for _, w := range writes[smallKeys:] {
 					assert.Equal(t, api.NotApplied, errorOf(t, w.Err, api.CodeOverloaded).Outcome)
-					assert.ErrorContains(t, w.Err, "replaced_value_memory")
+					assert.ErrorContains(t, w.Err, "coordinator_memory")
 				}
 			})
 		})

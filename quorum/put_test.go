@@ -502,8 +502,8 @@ func TestOverload(t *testing.T) {
 	})
 }
 
-// The memory budget counts the bytes that a request needs on this node, including siblings. A write
-// that exceeds the budget writes nothing, and a read that exceeds it retains nothing.
+// A stage counts the bytes that a request needs on this node, including siblings. A write that does
+// not get them writes nothing, and a read that does not get them retains nothing.
 func TestNoMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -511,7 +511,7 @@ func TestNoMemory(t *testing.T) {
 		key := ring.NewKey("b", "k")
 		node := c.owners(key)[0]
 		memory := budget.NewStage("test", 1<<20)
-		node.start(Config{Memory: memory})
+		node.start(Config{Memory: budget.Stages{Coordinator: memory}})
 		put := func(v string) error {
 			_, err := node.coordinator.Put(t.Context(), key, text(v), WriteOptions{EmptyContext: true})
 			return err
@@ -523,7 +523,7 @@ func TestNoMemory(t *testing.T) {
 			return err
 		}
 		require.NoError(t, put(strings.Repeat("x", 200_000)))
-		memory.TryAcquire(600_000, 0)
+		others := occupy(memory, 600_000)
 		e := errorOf(t, put("tiny"), api.CodeOverloaded)
 		assert.Equal(t, api.NotApplied, e.Outcome)
 		assert.Greater(t, e.RetryAfter, time.Duration(0))
@@ -533,9 +533,9 @@ func TestNoMemory(t *testing.T) {
 			}
 		}
 		assert.NoError(t, get(), "a read that fits")
-		memory.TryAcquire(400_000, 0)
+		others.TryGrow(1_000_000)
 		errorOf(t, get(), api.CodeOverloaded)
-		memory.Release(1_000_000)
+		others.Release()
 		assert.NoError(t, errors.Join(put("tiny"), get()), "with room again")
 		if n := memory.Used(); n != 0 {
 			t.Errorf("memory in use: got %d bytes, want 0", n)

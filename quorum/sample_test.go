@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/staleness"
@@ -81,13 +80,12 @@ func TestCheckReservesAValueThatTheReadHasMissed(t *testing.T) {
 			mustMerge(t, node, key, large)
 			node.store.set(func() { node.store.cold = true })
 		}
-		memory := budget.NewStage("request_memory", readMemoryLimit)
-		stale.coordinator.config.Memory = memory
+		memory := stale.memory().Coordinator
 
-		taken, _ := memory.TryAcquire(readMemoryLimit, 0)
+		release := exhaust(memory)
 		assertNoDiskReads(t, others, func() { readTimes(t, stale, key, ReadOptions{R: 1}, 20) })
 
-		memory.Release(taken)
+		release()
 		readTimes(t, stale, key, ReadOptions{R: 1}, 20)
 		assert.NotZero(t, samples.Totals().Served[staleness.ReadOne].Stale, "stale reads that were found")
 		assert.Zero(t, memory.Used())
@@ -175,9 +173,11 @@ func BenchmarkSampling(b *testing.B) {
 						return e
 					}
 					attempt = new(c.newReadAttempt(&target, options))
-					if result, e = attempt.run(ctx); e != nil {
-						return e
+					outcome := attempt.run(ctx)
+					if outcome.err != nil {
+						return outcome.err
 					}
+					result = outcome.result
 				}
 				attempt.sampleRead(nil, result.Object)
 				return nil

@@ -81,7 +81,7 @@ func TestLargeValuesAreConvertedInTheBackground(t *testing.T) {
 		assert.Zero(t, missing, "before the conversion")
 		assert.Len(t, nthLargeObject(3), s.ReadSize(plainKey(3)))
 
-		require.True(t, s.db.largeReads.TryAcquire(maxLargeObjectBytes))
+		otherReads := occupy(s.db.memory, readsUser, s.db.memory.Size())
 		read := make(chan struct{}, 1)
 		go func() {
 			mustGet(t, s, plainKey(0))
@@ -89,7 +89,7 @@ func TestLargeValuesAreConvertedInTheBackground(t *testing.T) {
 		}()
 		synctest.Wait()
 		assert.Empty(t, read, "a read of a table with large blocks has not waited for memory")
-		s.db.largeReads.Release(maxLargeObjectBytes)
+		otherReads.Release()
 		<-read
 
 		assert.Zero(t, awaitConversion(t, s))

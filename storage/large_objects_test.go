@@ -2,14 +2,15 @@ package storage
 
 import (
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sync/semaphore"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -28,12 +29,23 @@ func withUncachedStore(t *testing.T, test func(t *testing.T, s *Store)) {
 	})
 }
 
-// assertOnlyLargeWaits fills a limit. The large operation must wait until there is room for one object, and
-// the small one must not.
-func assertOnlyLargeWaits(t *testing.T, limit *semaphore.Weighted, largeOperation, smallOperation func()) {
+// occupy holds bytes of a stage for a user, until the grant is released.
+func occupy(stage *budget.Stage, user string, bytes int64) *budget.Grant {
+	grant := stage.NewGuaranteedGrant(user)
+	grant.TryGrow(bytes)
+	return &grant
+}
+
+// assertOnlyLargeWaits fills the stage with other work of a user. The large operation must wait until there is
+// room for it, and the small one must not.
+func assertOnlyLargeWaits(t *testing.T, stage *budget.Stage, user string, largeOperation, smallOperation func()) {
 	t.Helper()
 	synctest.Wait()
-	require.True(t, limit.TryAcquire(maxLargeObjectBytes))
+	defer occupy(stage, user, stage.Size()).Release()
+	var objects []*budget.Grant // they use up what the stage keeps for their size
+	for range stage.Size() / 8 / (2 * largeObject) {
+		objects = append(objects, occupy(stage, user, 2*largeObject))
+	}
 	done := make(chan struct{}, 1)
 	go func() {
 		largeOperation()
@@ -43,11 +55,11 @@ func assertOnlyLargeWaits(t *testing.T, limit *semaphore.Weighted, largeOperatio
 	assert.Empty(t, done, "the large operation has not waited")
 	smallOperation()
 
-	const roomForOne = 3 * largeObject / 2
-	limit.Release(roomForOne)
+	for _, object := range objects {
+		object.Release()
+	}
 	<-done
-	assert.True(t, limit.TryAcquire(roomForOne), "the memory is not released")
-	limit.Release(maxLargeObjectBytes)
+	assert.Equal(t, stage.Size(), stage.Used(), "the memory is not released")
 }
 
 func encodedVersion(actor vclock.Actor, bytes int) []byte {
@@ -63,7 +75,7 @@ func TestMergeIntoALargeObjectWaitsForMemory(t *testing.T) {
 			mustPut(t, s, testKey(i), strings.Repeat("x", largeObject))
 			writes = append(writes, Write{Key: testKey(i), Object: encodedVersion(99, 1)})
 		}
-		assertOnlyLargeWaits(t, s.db.largeRewrites,
+		assertOnlyLargeWaits(t, s.db.memory, writesUser,
 			func() { s.WriteAll(writes) },
 			func() { mustPut(t, s, testKey(2), "small") },
 		)
@@ -101,10 +113,47 @@ func TestLargeReadsAreLimited(t *testing.T) {
 			_, _, err := s.Get(testKey(i))
 			assert.NoError(t, err)
 		}
-		assertOnlyLargeWaits(t, s.db.largeReads, func() { get(0) }, func() { get(1) })
+		assertOnlyLargeWaits(t, s.db.memory, readsUser, func() { get(0) }, func() { get(1) })
+	})
+}
 
-		require.True(t, s.db.largeRewrites.TryAcquire(maxLargeObjectBytes))
-		get(0) // stalled writes do not delay it
+// Each write loads a large value, and keeps its memory while it stalls.
+func TestReadsGoOnWhileWritesStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		const keys = 8
+		cfg := small(t, memdisk.New())
+		cfg.WriteBuffer = 32 << 20
+		cfg.Memory = budget.NewStage("store_memory", 4*size)
+		s := mustOpen(t, cfg)
+		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlasts Close
+		defer mustClose(t, s)
+		for i := range keys + 1 {
+			mustPut(t, s, testKey(i), strings.Repeat("x", size))
+		}
+
+		resume := make(chan struct{})
+		var writers sync.WaitGroup
+		for i := range keys {
+			writers.Go(func() {
+				_, _, err := s.Update(testKey(i), func(old vclock.Object, _ uint64) (vclock.Object, error) {
+					<-resume
+					updated, _ := old.Put(s.Incarnation(), old.Clock, vclock.Sibling{Time: old.MaxTime() + 1, Value: []byte("small")})
+					return updated, nil
+				})
+				assert.NoError(t, err)
+			})
+		}
+		synctest.Wait()
+		assert.Positive(t, cfg.Memory.Used())
+		assert.LessOrEqual(t, cfg.Memory.Used(), cfg.Memory.Size())
+		mustGet(t, s, testKey(keys))
+
+		overdraft := occupy(cfg.Memory, writesUser, 10*size) // as by one write of many siblings
+		mustGet(t, s, testKey(keys))
+		overdraft.Release()
+		close(resume)
+		writers.Wait()
 	})
 }
 
@@ -112,13 +161,13 @@ func TestLargeHintsAreLimited(t *testing.T) {
 	withUncachedStore(t, func(t *testing.T, s *Store) {
 		require.NoError(t, s.hints.AddHint("n2", testKey(0), encodedVersion(1, largeObject)))
 		add := func(i int) { assert.NoError(t, s.hints.AddHint("n2", testKey(i), encodedVersion(2, 1))) }
-		assertOnlyLargeWaits(t, s.db.largeRewrites, func() { add(0) }, func() { add(1) })
+		assertOnlyLargeWaits(t, s.db.memory, writesUser, func() { add(0) }, func() { add(1) })
 
 		read := func(i int) {
 			_, _, err := s.hints.MergedHintedObject(testKey(i))
 			assert.NoError(t, err)
 		}
-		assertOnlyLargeWaits(t, s.db.largeReads, func() { read(0) }, func() { read(1) })
+		assertOnlyLargeWaits(t, s.db.memory, readsUser, func() { read(0) }, func() { read(1) })
 
 		s.hints.counted.Store(false)
 		assert.GreaterOrEqual(t, s.hints.sizeToReserve(testKey(1)), largeObject, "any hint may be large until all are counted")

@@ -11,12 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
@@ -57,6 +59,9 @@ func mustOpen(t testing.TB, cfg Config) *Store {
 	if _, isBenchmark := t.(*testing.B); !isBenchmark && cfg.SlowScan == 0 {
 		cfg.SlowScan = -1 // what is cached must not depend on the speed of the machine
 	}
+	if cfg.Memory == nil {
+		cfg.Memory = budget.NewStage("store_memory", 64<<20) // as on a node with 1 GiB
+	}
 	s, err := Open(cfg)
 	require.NoError(t, err)
 	require.NoError(t, s.SetPartitions(testPartitions))
@@ -66,6 +71,9 @@ func mustOpen(t testing.TB, cfg Config) *Store {
 func mustClose(t testing.TB, s *Store) {
 	t.Helper()
 	require.NoError(t, s.Close())
+	if s.db.memory != nil {
+		assert.Zero(t, s.db.memory.Used(), "bytes of memory that are still held")
+	}
 }
 
 // allocationsWhenIdle is testing.AllocsPerRun for a test in virtual time. That function counts the
