@@ -265,7 +265,7 @@ func TestResponsesDoNotWaitForBodies(t *testing.T) {
 	})
 }
 
-// The values in an explanation are charged to the memory budget until the client has read them.
+// The values in an explanation hold memory until the client has read them.
 func TestExplanationsTakeMemory(t *testing.T) {
 	f := newReplica(t)
 	f.explain = func(context.Context, ring.Key) (quorum.Explanation, error) {

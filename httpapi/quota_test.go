@@ -82,7 +82,7 @@ func TestOthersAreServedDuringAnAttack(t *testing.T) {
 		large := oneValue(strings.Repeat("x", 100<<10))
 		f.get = func(_ context.Context, key ring.Key, o quorum.ReadOptions) (quorum.ReadResult, error) {
 			if key.Name == "large" && !o.Memory.TryGrow(100<<10) {
-				return quorum.ReadResult{}, request.MemoryError()
+				return quorum.ReadResult{}, request.OverloadedError("too many bytes")
 			}
 			return quorum.ReadResult{Object: large, Receipt: f.receipt(2)}, nil
 		}

@@ -177,16 +177,16 @@ func TestSlowImportIsEvicted(t *testing.T) {
 	})
 }
 
-// Other work holds the pool, and clients hold the whole budget for requests.
+// Other work holds all memory for bulk work, and clients hold all memory for requests.
 func TestExportWaitsForItsTurn(t *testing.T) {
 	withEndlessListing(t, errors.New("no second page"), func(t *testing.T, _ *pipes, s *Server) {
 		clients := s.config.Memory.NewGrant("")
 		require.True(t, clients.TryGrow(defaultMemory))
-		pool := budget.NewStage("test", 100<<10)
-		other := pool.NewReservation(nil)
-		require.NoError(t, other.AwaitOverdraft(t.Context()))
+		stage := budget.NewStage("test", 100<<10)
+		other := stage.NewGrant("")
+		require.True(t, other.TryGrow(stage.Size()))
 
-		engine := bulk.Engine{Client: s.LocalClient(), InNode: true, Memory: pool}
+		engine := bulk.Engine{Client: s.LocalClient(), InNode: true, Memory: stage}
 		export := engine.NewExport(bulk.ExportOptions{Bucket: "b"})
 		ended := make(chan error)
 		go func() { ended <- export.Run(t.Context(), io.Discard) }()
@@ -195,7 +195,7 @@ func TestExportWaitsForItsTurn(t *testing.T) {
 		other.Release()
 		require.Error(t, <-ended)
 		assert.EqualValues(t, 1, export.Progress().Keys)
-		assert.NoError(t, other.TryAdd(1<<30), "the export has kept the overdraft")
+		assert.Zero(t, stage.Used(), "bytes still held")
 	})
 }
 
@@ -349,7 +349,7 @@ func (c congestedCluster) Batch(ctx context.Context, reads []quorum.Read, writes
 	time.Sleep(10 * time.Second)
 	stored := min(len(writes), 50)
 	for i := stored; i < len(writes); i++ {
-		writes[i].Err = request.MemoryError()
+		writes[i].Err = request.OverloadedError("too many bytes")
 	}
 	return c.replica.Batch(context.WithoutCancel(ctx), reads, writes[:stored], memory)
 }

@@ -28,11 +28,11 @@ type partialBatches struct {
 
 func (p *partialBatches) Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Grant) error {
 	if len(reads) > 0 {
-		reads[len(reads)-1].Err = request.MemoryError()
+		reads[len(reads)-1].Err = request.OverloadedError("too many bytes")
 		p.largest.Store(max(p.largest.Load(), int64(len(reads))))
 	}
 	if p.refuses {
-		return request.MemoryError()
+		return request.OverloadedError("too many bytes")
 	}
 	return p.replica.Batch(ctx, reads, writes, memory)
 }

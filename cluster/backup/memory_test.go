@@ -101,7 +101,7 @@ func (s slowGets) Get(ctx context.Context, name string) ([]byte, error) {
 	return s.Store.Get(ctx, name)
 }
 
-// The running uploads fill the pool, and need more for their base files once the next range has ended.
+// The running uploads fill the stage, and need more for their base files once the next range has ended.
 func TestWaitingRangeDoesNotBlockRunningUploads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 100 << 10

@@ -60,14 +60,11 @@ func TestRoundsAreChargedToUsers(t *testing.T) {
 		s := c.newNode("a")
 		const limit = 8 << 20
 		memory := budget.NewStage("test", limit)
-		greedy := &budget.Account{}
-		otherRequests := memory.NewShareFor(greedy)
-		if !otherRequests.TryGrow(limit/2 - 1) {
-			t.Fatal("the budget is too small")
-		}
+		otherRequests := memory.NewGrant("greedy")
+		require.True(t, otherRequests.TryGrow(limit/2-1))
 
 		wantThrottled := func(round string) {
-			err := incrementWith(new(memory.NewShareFor(greedy)), s, time.Second, "").err
+			err := incrementWith(new(memory.NewGrant("greedy")), s, time.Second, "").err
 			assert.True(t, hasCode(err, api.CodeOverloaded), "%s round: got %v, want overloaded", round, err)
 		}
 		wantThrottled("own")
@@ -93,7 +90,7 @@ func TestUpdateReservesMemoryBeforeItGrows(t *testing.T) {
 		require.NoError(t, err)
 		w := &write{table: counterTable, update: update}
 
-		overloaded := request.MemoryError()
+		overloaded := request.OverloadedError("too many bytes")
 		result := w.evaluate(nil, 16<<20, func(bytes int64) error {
 			if bytes > 1<<20 {
 				return overloaded

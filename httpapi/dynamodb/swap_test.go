@@ -154,7 +154,7 @@ func increment(s *swapper, timeout time.Duration, condition string) writeResult 
 	return incrementWith(nil, s, timeout, condition)
 }
 
-// incrementWith is increment for a request with a share of memory.
+// incrementWith is increment for a request with a grant of memory.
 func incrementWith(memory *budget.Grant, s *swapper, timeout time.Duration, condition string) writeResult {
 	placeholders := &expression.Placeholders{Values: item.Item{{Name: ":one", Value: item.Value{Type: item.Number, Text: "1"}}}}
 	w := &write{table: counterTable, key: item.Item{{Name: "pk", Value: item.Value{Type: item.String, Text: "a"}}}}
