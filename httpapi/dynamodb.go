@@ -144,11 +144,18 @@ func (x *serverCall) authenticateSigned(limit int64) error {
 		return signatureError(err)
 	}
 
-	bodyBytes := x.Memory.Held()
-	x.Memory.Release()
-	x.Memory = x.server.config.Memory.NewGrant("")
+	if session.account == x.QuotaAccount() {
+		x.useSession(session)
+		return nil
+	}
+
+	// The body stays charged to the earlier account while the request waits for the memory of its user.
+	earlier := x.Memory
+	defer earlier.Release()
+	needed := earlier.Held()
+	earlier.Shrink(int64(len(x.Body)))
 	x.useSession(session)
-	return x.Reserve(bodyBytes)
+	return x.Reserve(needed)
 }
 
 func signatureError(err error) error {

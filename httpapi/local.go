@@ -26,6 +26,8 @@ import (
 type localTransport struct {
 	server *Server
 	parent *call.Call // the request on whose behalf it acts; nil for the node's own work
+
+	isGuaranteed bool // its requests never wait for the memory of clients
 }
 
 // ownWorkUser holds the memory of the node's own work. No user can have this name.
@@ -44,7 +46,7 @@ func (s *Server) LocalClient() *goclient.Client { return s.localClientFor(nil) }
 func (s *Server) localClientFor(parent *call.Call) *goclient.Client {
 	local, _ := goclient.New(goclient.Config{ // cannot fail with this configuration
 		Nodes:     []string{"http://localhost"},
-		Transport: &localTransport{server: s, parent: parent},
+		Transport: &localTransport{server: s, parent: parent, isGuaranteed: parent == nil},
 	})
 	// Bulk operations wait for memory in turns, and must not hold a page read or a grant meanwhile.
 	return local.WithoutOverloadRetries()
@@ -55,10 +57,14 @@ func (t *localTransport) RoundTrip(r *http.Request) (response *http.Response, er
 	if err := cmp.Or(r.Context().Err(), t.server.requests.Err()); err != nil {
 		return nil, err
 	}
-	// The caller's context may carry the connection and the routing state of the parent request, so
-	// only its cancellation and its memory are passed on.
 	memory := budget.GrantOf(r.Context())
-	ctx, cancel := context.WithCancel(budget.WithGrant(t.server.requests, memory))
+	if memory.Held() > 0 { // it has waited for its turn already, and its grant limits it
+		t = &localTransport{server: t.server, parent: t.parent, isGuaranteed: true}
+	}
+
+	// The caller's context may carry the connection, the routing state and the memory of other work, so
+	// only its cancellation is passed on.
+	ctx, cancel := context.WithCancel(t.server.requests)
 	defer cancel()
 	stop := context.AfterFunc(r.Context(), cancel)
 	defer stop()
@@ -95,17 +101,17 @@ func (t *localTransport) RoundTrip(r *http.Request) (response *http.Response, er
 
 // authenticateLocal takes the place of authentication for a local request.
 func (x *serverCall) authenticateLocal() {
-	server := x.local.server
-	parent := x.local.parent
-	if parent == nil {
+	if parent := x.local.parent; parent == nil {
 		x.SetUser(builtinAdmin, nil)
-		x.Memory = server.config.Memory.NewGuaranteedGrant(ownWorkUser)
-		return
+	} else {
+		x.SetUser(parent.User, parent.QuotaAccount())
+		x.Memory = parent.Memory.NewSibling() // or it could wait for the other batches of its import
+		if !parent.Deadline.IsZero() {
+			x.Deadline = parent.Deadline
+		}
 	}
-	x.SetUser(parent.User, parent.QuotaAccount())
-	x.Memory = parent.Memory.NewSibling() // or it could be refused because of the other batches of its import
-	if !parent.Deadline.IsZero() {
-		x.Deadline = parent.Deadline
+	if x.local.isGuaranteed {
+		x.Memory = x.server.config.Memory.NewGuaranteedGrant(ownWorkUser)
 	}
 }
 

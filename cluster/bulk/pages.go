@@ -93,6 +93,10 @@ func (e Engine) readPage(ctx context.Context, bucket string, query url.Values, c
 	memory.Release()
 	ctx = budget.WithGrant(ctx, memory)
 	page, err := e.listPage(ctx, bucket, query)
+	if memory != nil && hasCode(err, api.CodeOverloaded) {
+		// Requests with longer timeouts could win every time. A read that holds memory already does not queue with them.
+		err = budget.Shortage{Bytes: e.Memory.Size() / 2}
+	}
 	for shortage := new(budget.Shortage); errors.As(err, shortage); {
 		memory.Release()
 		if memory.Add(ctx, shortage.Bytes) != nil {

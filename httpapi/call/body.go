@@ -26,6 +26,9 @@ const (
 
 	// smallBody is the declared size up to which the buffer grows to the full size in one step.
 	smallBody = 64 << 10
+
+	// minUndeclaredBody is the least size that is assumed for a body of unknown size.
+	minUndeclaredBody = 1 << 20
 )
 
 // ReadBody reads the whole request body, at most limit bytes, into c.Body. A body that is declared
@@ -64,7 +67,7 @@ func (c *Call) ReadEncodedBody(limit int64) error {
 			}
 			return err
 		}
-		c.Memory.Release()
+		c.Memory.Shrink(1) // a request that holds memory need not queue again
 	}
 
 	body, err := c.receiveBody(declared, limit)
@@ -92,14 +95,16 @@ func (c *Call) chargeBodyCopies() error {
 }
 
 // receiveBody reads a body of the declared size or, if that is negative, of at most limit bytes.
-// The buffer, and its charge, double as bytes arrive, because the rest may
-// arrive slowly or never.
+// The buffer, and its charge, double as bytes arrive, because the rest may arrive slowly or never.
 func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 	reader := c.Request.Body
 	maxSize := declared
+	expected := declared
 	if declared < 0 {
 		reader = http.MaxBytesReader(c.Response.writer, reader, limit)
 		maxSize = limit + 1
+		// The beginnings of large bodies must not fill the memory that is set aside for small requests.
+		expected = max(minUndeclaredBody, c.env.Memory.Size()/64/BodyCopies)
 	}
 
 	body := c.Body[:0]
@@ -111,8 +116,9 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 			if declared > 0 && declared <= smallBody {
 				capacity = maxSize
 			}
-			c.Memory.Expect(BodyCopies * max(declared, capacity))
+			c.Memory.Expect(BodyCopies * max(expected, capacity))
 			if err := c.Reserve(capacity); err != nil {
+				c.Memory.Release()
 				c.discardBody(reader)
 				return nil, err
 			}

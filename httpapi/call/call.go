@@ -210,17 +210,18 @@ func recycleBuffer(buf []byte) []byte {
 	return buf[:0]
 }
 
-// SetUser attributes the call to a user. account is nil if the user has no quota.
+// SetUser attributes the call to a user. account is nil if the user has no quota. If the account changes, Memory
+// becomes an empty grant, and the caller must release the earlier one.
 func (c *Call) SetUser(user *auth.User, account *quota.Account) {
 	c.User = user
-	c.account = account
-	if account != nil {
+	if account != c.account {
+		c.account = account
 		c.Memory = c.env.Memory.NewGrant(account.User())
 	}
 }
 
-// Reserve extends Memory to a total of bytes. It waits for as long as the call's timeout allows, and then
-// returns an "overloaded" error.
+// Reserve extends Memory to a total of bytes. It waits for as long as the call's timeout leaves time for the
+// work, and then returns an "overloaded" error.
 func (c *Call) Reserve(bytes int64) error {
 	if c.Memory.TryGrow(bytes) {
 		return nil

@@ -5,7 +5,7 @@
 // Invariants:
 //
 //   - A handler runs only after its query has been parsed and its user authorized (see Handler).
-//   - Memory for a request body is charged to the node's budget as the body arrives.
+//   - Memory for a request body is reserved as the body arrives. A request waits for it within its timeout.
 //   - A Call and its buffers are reused for later requests, so nothing may retain them.
 //
 // Files:
@@ -20,7 +20,7 @@
 //	path.go      bucket and key in the URL path
 //	query.go     query parameters
 //	ignored.go   rejecting misspelled conditions, and bodies that no handler reads
-//	body.go      reading the request body within the memory budget; decompress.go decompresses it
+//	body.go      reading the request body and reserving its memory; decompress.go decompresses it
 //	decode.go    strict decoding of JSON bodies
 //	access.go    permission checks and their errors
 //	response.go  buffered and streamed responses

@@ -173,8 +173,11 @@ func (x *operationCall) applyWrite(w *write) error {
 		result = x.service.swaps.apply(x.ctx, key, w, &x.Memory)
 	}
 	if result.failedItemBytes > 0 {
-		// The round has released its memory, and the client may take minutes to read the item.
-		return cmp.Or(x.reserve(result.failedItemBytes), result.err)
+		// The round has released its memory, and the client may take minutes to read the item. A wait would keep
+		// the item uncharged meanwhile.
+		if !x.Memory.TryGrow(x.reserved + result.failedItemBytes) {
+			return request.LimitError(x.Memory.Refuse())
+		}
 	}
 	if result.err != nil {
 		return result.err
@@ -187,8 +190,8 @@ func (x *operationCall) applyWrite(w *write) error {
 	if attributes := result.attributes(x.params.returnValues); len(attributes) > 0 {
 		x.beginField("Attributes")
 		x.appendItem(attributes)
-		// The write has been applied, so it cannot be rejected. The charge throttles later requests.
-		_ = x.reserve(int64(cap(x.Response.Buf)))
+		// The write has been applied, so it is neither rejected nor delayed. The charge throttles later requests.
+		x.Memory.TryGrow(x.reserved + int64(cap(x.Response.Buf)))
 	}
 	if x.params.wantsCollectionMetrics(w.table) {
 		x.beginField("ItemCollectionMetrics")

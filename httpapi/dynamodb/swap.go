@@ -61,7 +61,7 @@ const (
 // waiter is a request that waits for the result of its write.
 type waiter struct {
 	write    *write
-	memory   budget.Grant // an empty share of its request, from which rounds derive theirs
+	memory   budget.Grant // an empty sibling of its request's grant, from which rounds derive theirs
 	deadline time.Time
 	state    atomic.Int32
 	done     chan writeResult // has room for the one result
@@ -74,7 +74,7 @@ func newSwapper(config *Config) *swapper {
 }
 
 // apply performs a write. It returns when ctx ends, which must have a deadline, without affecting the
-// other writes of its round. memory is the share of its request.
+// other writes of its round. memory is the grant of its request.
 func (s *swapper) apply(ctx context.Context, key ring.Key, w *write, memory *budget.Grant) writeResult {
 	deadline, _ := ctx.Deadline()
 	self := &waiter{write: w, memory: memory.NewSibling(), deadline: deadline, done: make(chan writeResult, 1)}

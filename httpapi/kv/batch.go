@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/jsontext"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -76,9 +77,10 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	}
 	ctx, cancel := c.Context()
 	defer cancel()
-	bookkeeping := c.Memory.NewSibling()
+	var bookkeeping budget.Grant
 	defer bookkeeping.Release()
 	if len(elements) > shortBatch {
+		bookkeeping = c.Memory.NewSibling()
 		if err := bookkeeping.Grow(ctx, bytesPerOperation*int64(len(elements))); err != nil {
 			return request.LimitError(err)
 		}

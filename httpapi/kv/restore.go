@@ -15,7 +15,7 @@ import (
 )
 
 // batchSizeLimit returns the size limit of a batch body in bytes. A large batch can take several times
-// the node's memory budget, so the higher limit is only for users who could restore something.
+// the memory for requests, so the higher limit is only for users who could restore something.
 func batchSizeLimit(c *call.Call, large bool) int64 {
 	switch {
 	case large && c.IsAdmin():

@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/deadline"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -181,7 +182,7 @@ func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	keys := s.pending
 	s.pending = nil // collects those that fail
 	defer s.call.Memory.Release()
-	waitCtx, cancel := context.WithTimeout(ctx, s.call.Timeout)
+	waitCtx, cancel := deadline.NewContext(ctx, time.Now().Add(s.call.Timeout))
 	defer cancel()
 	if s.call.Memory.Grow(waitCtx, pendingKeyBytes*int64(len(keys))) != nil {
 		return false // too many streams are far behind

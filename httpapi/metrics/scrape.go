@@ -18,7 +18,7 @@ type ServerStats struct {
 	InFlight       int    // client requests
 	Connections    int
 	PipelinedCalls uint64
-	BodyBytes      int64 // charged to the memory budget
+	BodyBytes      int64 // held in the stage for clients
 	AuditDropped   uint64
 	Watchers       int
 	WatchedBuckets int

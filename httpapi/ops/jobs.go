@@ -43,7 +43,7 @@ func (s *Service) ListBackups(c *call.Call) error {
 	ctx, cancel := c.Context()
 	defer cancel()
 
-	// A listing reads all manifests, outside the memory budget, and competes with jobs for the location.
+	// A listing reads all manifests, without reserving memory, and competes with jobs for the location.
 	account := c.QuotaAccount()
 	if err := account.BeginClusterQuery(ctx); err != nil {
 		return err
