@@ -256,7 +256,7 @@ func (s *Stage) fitsClassReserve(w *waiter) bool {
 // exceedsUserShare is rule 2. Smaller requests do not count as work, or they could starve a larger one.
 func (s *Stage) exceedsUserShare(w *waiter) bool {
 	held, working := w.account.totals(w.class)
-	return w.account.user != "" && working >= s.size/4 && !IsFairShare(held, w.bytes, s.size-s.used())
+	return w.account.user != "" && 4*working >= s.size && !IsFairShare(held, w.bytes, s.size-s.used())
 }
 
 // allowsOverdraft is rule 4. It leaves out the user who has most at work, whom rule 2 limits, so that no single
@@ -270,5 +270,5 @@ func (s *Stage) allowsOverdraft() bool {
 			most = max(most, working)
 		}
 	}
-	return total-most < s.size/2
+	return 2*(total-most) < s.size
 }
