@@ -29,7 +29,7 @@ func (c *Config) planMemory() error {
 	if c.Memory != 0 && c.Memory < minMemory {
 		return fmt.Errorf("--memory is %d bytes, but must be at least 64MiB: give a node 512MiB or more", c.Memory)
 	}
-	c.Memory = min(cmp.Or(c.Memory, sysmem.Unknown), sysmem.Limit())
+	c.Memory = cmp.Or(c.Memory, sysmem.Limit())
 	if c.Memory == sysmem.Unknown {
 		c.Memory = assumedMemory
 	}

@@ -501,7 +501,8 @@ func (s *simulation) open(h *simHost) error {
 	}
 	var transport *memnet.Transport
 	config := Config{
-		Data: h.dir, Name: h.nodeName(), Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
+		Memory: 1 << 30,
+		Data:   h.dir, Name: h.nodeName(), Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
 		Gossip: h.ip + ":7072", Join: join, Founders: founders, Region: h.region, Zone: h.zone, Weight: h.weight,
 		ProvisionFile: h.provisionFile, AdminPasswordFile: h.adminPasswordFile,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
