@@ -35,8 +35,18 @@ jobs:
           - name: newest Go
             command: go test ./...
             go: stable
-          - name: bursts
-            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly TIMEOUT=5h
+          - name: bursts with 512MiB, with users
+            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly BURSTFLAGS='-combine -memory=512MiB -users=true'
+          - name: bursts with 512MiB, without users
+            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly BURSTFLAGS='-combine -memory=512MiB -users=false'
+          - name: bursts with 1GiB, with users
+            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly BURSTFLAGS='-combine -memory=1GiB -users=true'
+          - name: bursts with 1GiB, without users
+            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly BURSTFLAGS='-combine -memory=1GiB -users=false'
+          - name: bursts with 4GiB, with users
+            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly BURSTFLAGS='-combine -memory=4GiB -users=true'
+          - name: bursts with 4GiB, without users
+            command: sudo env "PATH=$PATH" CI=true make burst RONDO_EFFORT=nightly BURSTFLAGS='-combine -memory=4GiB -users=false'
           - name: vulnerabilities
             command: make vulncheck
           - name: YCSB driver
