@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -47,26 +46,18 @@ func (p *process) softLimit() float64 {
 
 // The memory settings of a node, in MiB.
 const (
-	typicalSoftLimit = 400    // serve.heapLimit
-	requestMemory    = 96     // node.requestMemory
-	diskQueueMemory  = 96     // quorum.maxDiskWork
-	memtableMemory   = 3 * 32 // storage.Config.WriteBuffer
+	typicalSoftLimit = 400  // serve.heapLimit
+	nodeMemory       = 1024 // --memory
+	requestMemory    = 96   // its client stage
 )
 
-// A request that does not fit in the node's memory budget is rejected before anything is written,
+// A request that does not fit in the node's memory waits, or is rejected before anything is written,
 // and slow readers cannot push memory use above the limit.
 func TestLargeValuesInBoundedMemory(t *testing.T) {
-	t.Run("default settings", func(t *testing.T) {
-		// requestMemory applies to clients, to other nodes, and to the queues for each of two replicas.
-		const liveHeap = 4*requestMemory + diskQueueMemory + memtableMemory
-		const limit = 2 * liveHeap // the largest factor in serve.heapLimit
-		guide, err := os.ReadFile("../../../docs/operations/capacity.md")
-		require.NoError(t, err)
-		require.Contains(t, string(guide), fmt.Sprintf("at most %d MiB", limit))
-		checkLargeValues(t, "", limit, limit)
+	t.Run("memory", func(t *testing.T) {
+		checkLargeValues(t, "", nodeMemory, nodeMemory)
 	})
 	t.Run("GOMEMLIMIT", func(t *testing.T) {
-		// This is about the default with 1 GiB of memory. With more, a node lets more garbage accumulate.
 		checkLargeValues(t, "400MiB", 600, 950)
 	})
 }
@@ -75,7 +66,7 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 // limit MiB, or largestKeyLimit while it writes the largest key. An empty goMemLimit is the default.
 func checkLargeValues(t *testing.T, goMemLimit string, limit, largestKeyLimit float64) {
 	nodes := startClusterWith(t, 3, func(_ int, p *proc.Process) {
-		p.Args = []string{"--max-value=20MiB"}
+		p.Args = []string{"--max-value=20MiB", fmt.Sprintf("--memory=%dMiB", nodeMemory)}
 		p.Env = append(p.Env, "GOMEMLIMIT="+goMemLimit)
 	})
 	p, value := nodes[0], strings.Repeat("x", 4<<20)
@@ -166,7 +157,7 @@ func checkLargeValues(t *testing.T, goMemLimit string, limit, largestKeyLimit fl
 			require.NoError(t, err)
 			t.Cleanup(func() { c.Close() })
 			clients.Go(func() {
-				fmt.Fprintf(c, "GET /v1/kv/large/siblings?timeout=28s HTTP/1.1\r\nHost: x\r\n\r\n")
+				fmt.Fprintf(c, "GET /v1/kv/large/siblings?timeout=8s HTTP/1.1\r\nHost: x\r\n\r\n")
 				head := make([]byte, len("HTTP/1.1 200")) // read no more than this
 				_, err := io.ReadFull(c, head)
 				assert.NoError(t, err)
