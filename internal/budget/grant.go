@@ -63,7 +63,7 @@ func (s *Stage) NewEvictableGrant(user string, evict func()) *Grant {
 
 // scheduleEviction starts or stops the eviction timer of a request. The caller holds mu.
 func (s *Stage) scheduleEviction(r *request) {
-	isAtRisk := r.evict != nil && r.waiters == 0 && s.classOf(r.held) == large
+	isAtRisk := r.evict != nil && s.classOf(r.held) == large
 	switch {
 	case isAtRisk && r.eviction == nil:
 		r.eviction = time.AfterFunc(MaxTurn, func() { s.evictIfInTheWay(r) })
@@ -75,7 +75,7 @@ func (s *Stage) scheduleEviction(r *request) {
 
 func (s *Stage) evictIfInTheWay(r *request) {
 	s.mu.Lock()
-	isInTheWay := r.eviction != nil && s.accounts[r.user].hasWaiters()
+	isInTheWay := r.eviction != nil && r.waiters == 0 && s.accounts[r.user].hasWaiters()
 	if r.eviction != nil && !isInTheWay {
 		r.eviction.Reset(MaxTurn)
 	}
@@ -207,6 +207,9 @@ func (g *Grant) acquire(bytes int64, wait func(*waiter)) bool {
 		s.mu.Unlock()
 		wait(w)
 		s.mu.Lock()
+		if r.eviction != nil {
+			r.eviction.Reset(MaxTurn) // its turn begins now
+		}
 		if s.dequeue(w) {
 			s.serve() // it may have been in the way
 			return false
