@@ -146,7 +146,8 @@ func TestWaitingUploadsLeaveMemoryForOthers(t *testing.T) {
 			uploads.Go(func() { a.call("n1", http.MethodPut, fmt.Sprint("kv/files/", i), document) })
 			time.Sleep(10 * time.Millisecond)
 		}
-		require.Positive(t, a.limitRejections("n1")["request_memory"], "refused uploads")
+		memory := a.s.hosts[0].running().memory.Client
+		require.Greater(t, memory.Used(), memory.Size()*9/10, "the uploads must fill the stage")
 		a.ok("n1", http.MethodPut, "kv/b/k", randomDocument(1, 15_000))
 	})
 }
@@ -162,7 +163,7 @@ func TestUploadLeavesMemoryForItsOwnUser(t *testing.T) {
 		upload.Go(func() { a.call("n1", http.MethodPut, "kv/files/large", randomDocument(1, 13<<20), shop...) })
 		time.Sleep(time.Second)
 
-		second := a.call("n1", http.MethodPut, "kv/files/second", randomDocument(1, 1<<20), shop...)
+		second := a.call("n1", http.MethodPut, "kv/files/second?timeout=1s", randomDocument(1, 4<<20), shop...)
 		require.Equal(t, 1, a.limitRejections("n1")["request_memory"], "the share must be full: %s", second.Detail)
 		a.ok("n1", http.MethodPut, "kv/b/k", randomDocument(1, 8000), shop...)
 		a.ok("n1", http.MethodGet, "kv/b/page", "", shop...)
