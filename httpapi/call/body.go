@@ -26,9 +26,6 @@ const (
 
 	// smallBody is the declared size up to which the buffer grows to the full size in one step.
 	smallBody = 64 << 10
-
-	// minUndeclaredBody is the least size that is assumed for a body of unknown size.
-	minUndeclaredBody = 1 << 20
 )
 
 // ReadBody reads the whole request body, at most limit bytes, into c.Body. A body that is declared
@@ -103,8 +100,9 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 	if declared < 0 {
 		reader = http.MaxBytesReader(c.Response.writer, reader, limit)
 		maxSize = limit + 1
-		// The beginnings of large bodies must not fill the memory that is set aside for small requests.
-		expected = max(minUndeclaredBody, c.env.Memory.Size()/64/BodyCopies)
+		// The beginnings of large bodies must not fill the memory that is set aside for small requests,
+		// so this body counts as medium.
+		expected = c.env.Memory.Size() / 64 / BodyCopies
 	}
 
 	body := c.Body[:0]

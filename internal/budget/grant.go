@@ -14,6 +14,13 @@ const (
 	// maxWorkTime is how much of its deadline a waiting request keeps for its work, unless that is more than half.
 	maxWorkTime = 5 * time.Second
 
+	// sameDeadline is how much two conversions of one deadline to the local clock may differ.
+	sameDeadline = 10 * time.Millisecond
+
+	// maxWaiters limits the medium and large requests of one user that wait. They keep their places in other
+	// limits meanwhile, and must leave some to small requests.
+	maxWaiters = 768
+
 	// MaxTurn is how long an evictable grant may keep others waiting.
 	MaxTurn = time.Minute
 )
@@ -137,7 +144,7 @@ func (g *Grant) Grow(ctx context.Context, bytes int64) error {
 	granted := g.acquire(bytes-g.held, func(w *waiter) {
 		var timeout <-chan time.Time
 		if deadline, ok := ctx.Deadline(); ok {
-			timeout = time.After(time.Until(g.waitLimit(deadline)))
+			timeout = time.After(time.Until(g.waitLimit(w, deadline)))
 		}
 		select {
 		case <-w.served:
@@ -152,10 +159,14 @@ func (g *Grant) Grow(ctx context.Context, bytes int64) error {
 }
 
 // waitLimit returns when a request stops waiting. Its first wait decides that, or many would use up its time.
-func (g *Grant) waitLimit(deadline time.Time) time.Time {
+func (g *Grant) waitLimit(w *waiter, deadline time.Time) time.Time {
 	r := g.lock()
 	defer g.stage.mu.Unlock()
-	if !r.deadline.Equal(deadline) {
+	flows := &w.account.flows
+	if w.class != small && r.held == 0 && len(flows[medium].waiters)+len(flows[large].waiters) > maxWaiters {
+		return time.Now()
+	}
+	if deadline.Sub(r.deadline).Abs() > sameDeadline {
 		r.deadline = deadline
 		r.waitUntil = deadline.Add(-min(time.Until(deadline)/2, maxWorkTime))
 	}

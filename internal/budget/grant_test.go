@@ -116,3 +116,19 @@ func TestNilStagesAndGrantsAreUnlimited(t *testing.T) {
 		g.Release()
 	}
 }
+
+func TestOnlySoManyLargeRequestsOfAUserWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewStage("memory", stageSize)
+		hold(t, s, "", stageSize)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for range maxWaiters + 10 {
+			go new(s.NewGrant("")).Grow(ctx, 16*mib)
+			time.Sleep(time.Millisecond)
+		}
+		go new(s.NewGrant("alice")).Grow(ctx, 16*mib)
+		time.Sleep(time.Second)
+		assert.EqualValues(t, 10, s.Rejections())
+	})
+}
