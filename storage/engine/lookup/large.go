@@ -44,17 +44,27 @@ func (db *DB) MayContain(key []byte, token uint64) bool {
 	return false
 }
 
-// AppendPart appends the value of a key in Config.PartSpace without allocating. Such a key must never have had another
-// value, and may be found although it was deleted. If ok is false, only goleveldb can tell the value or the error.
+// partEntryOverhead is how many bytes besides its key usually precede a part in its block: three lengths and the
+// key's tag. Any other number only costs a copy.
+const partEntryOverhead = 1 + 1 + 3 + 8
+
+// AppendPart appends the value of a key in Config.PartSpace, and may overwrite all the spare capacity of dst. Such a
+// key must never have had another value, and may be found although it was deleted. If ok is false, only goleveldb can
+// tell the value or the error.
 func (db *DB) AppendPart(dst, key []byte) (_ []byte, ok bool) {
 	current := db.view.Load()
 	if current == nil {
 		return dst, false
 	}
-	var buffer blockBuffer
+
+	// A part usually fills its block. Decompressing that block over the end of dst then puts the value in its final
+	// place, and append has nothing to move. The bytes that the entry's header overwrites are put back.
+	start := max(0, len(dst)-partEntryOverhead-len(key))
+	overwritten := bytes.Clone(dst[start:])
+	buffer := blockBuffer{decompressed: dst[start:]}
 	defer func() {
+		copy(dst[start:], overwritten)
 		buffers.Put(buffer.stored)
-		buffers.Put(buffer.decompressed)
 	}()
 	for reader := range db.tablesWith(current, key) {
 		if reader == nil {
@@ -65,7 +75,8 @@ func (db *DB) AppendPart(dst, key []byte) (_ []byte, ok bool) {
 			continue
 		}
 		if found, err := reader.searchBlock(&buffer, block, key); err == nil && found.isValue() {
-			return append(dst, found.value...), true
+			dst = append(dst, found.value...)
+			return dst, true
 		}
 	}
 	return dst, false

@@ -796,3 +796,34 @@ func TestMayLoadLargeBlock(t *testing.T) {
 		stop(t, db)
 	}
 }
+
+// AppendPart decompresses blocks over the end of dst, wherever the part is in its block.
+func TestAppendPartKeepsEarlierBytes(t *testing.T) {
+	s := newSetup(memdisk.New())
+	s.config.PartSpace = 'b'
+	db := s.start(t)
+	defer stop(t, db)
+	partKey := func(n int) []byte { return append([]byte{'b', byte(n)}, strings.Repeat("k", n%3*100)...) }
+	sizes := []int{1, 20_000, 20_000, 20_000, 20_000, 5, 5, 20_000, 5}
+	part := func(n int) []byte { return bytes.Repeat([]byte{byte(n + 1)}, sizes[n]) }
+	var batch leveldb.Batch
+	for n := range sizes {
+		batch.Put(partKey(n), part(n))
+	}
+	require.NoError(t, db.Write(&batch, nil))
+	require.NoError(t, db.CompactRange(util.Range{}))
+
+	for _, capacity := range []int{0, 20_000, 200_000} {
+		joined := make([]byte, 0, capacity)
+		var expected []byte
+		for n := range sizes {
+			var ok bool
+			joined, ok = db.AppendPart(joined, partKey(n))
+			require.True(t, ok, "part %d", n)
+			joined, ok = db.AppendPart(joined, append(partKey(n), 0))
+			require.False(t, ok, "a missing part after part %d", n)
+			expected = append(expected, part(n)...)
+			require.True(t, bytes.Equal(expected, joined), "part %d, capacity %d", n, capacity)
+		}
+	}
+}
