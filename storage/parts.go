@@ -79,16 +79,21 @@ func joinParts(stored *storedObject, appendPart func(dst, partKey []byte) ([]byt
 	return value, err
 }
 
-// loadParts is joinParts, and reports errBadParts. reader must be a snapshot that has the record, unless the caller
-// holds the key's stripe.
-func (d *database) loadParts(reader dbReader, stored *storedObject) ([]byte, error) {
-	value, err := joinParts(stored, func(dst, partKey []byte) ([]byte, error) {
+// partReader returns an appendPart for joinParts.
+func (d *database) partReader(reader dbReader) func(dst, partKey []byte) ([]byte, error) {
+	return func(dst, partKey []byte) ([]byte, error) {
 		if dst, ok := d.AppendPart(dst, partKey); ok { // a part never changes, so any table that has it is right
 			return dst, nil
 		}
 		part, err := d.readRecordFrom(reader, partKey)
 		return append(dst, part...), err
-	})
+	}
+}
+
+// loadParts is joinParts, and reports errBadParts. reader must be a snapshot that has the record, unless the caller
+// holds the key's stripe.
+func (d *database) loadParts(reader dbReader, stored *storedObject) ([]byte, error) {
+	value, err := joinParts(stored, d.partReader(reader))
 	if errors.Is(err, errBadParts) {
 		return nil, d.reportCorruptObject(stored.key, err)
 	}
@@ -116,17 +121,21 @@ func (d *database) readWhole(key ring.Key, dbKey []byte, memory *budget.Grant) (
 	}
 	reserveObject(memory, stored.Size)
 
-	// A write could delete the parts of that record, so read it again together with them.
-	snapshot, err := d.GetSnapshot()
-	if err != nil {
-		return nil, fmt.Errorf("take snapshot: %w", err)
+	whole, err := joinParts(&stored, d.partReader(d.DB))
+	if errors.Is(err, errBadParts) {
+		// A write may have deleted the parts of that record, so read it again together with them.
+		var snapshot *leveldb.Snapshot
+		snapshot, err = d.GetSnapshot()
+		if err != nil {
+			return nil, fmt.Errorf("take snapshot: %w", err)
+		}
+		defer snapshot.Release()
+		stored, value, err = d.readStored(snapshot, key, dbKey)
+		if err != nil || !stored.IsSplit() {
+			return value, err
+		}
+		whole, err = d.loadParts(snapshot, &stored)
 	}
-	defer snapshot.Release()
-	stored, value, err = d.readStored(snapshot, key, dbKey)
-	if err != nil || !stored.IsSplit() {
-		return value, err
-	}
-	whole, err := d.loadParts(snapshot, &stored)
 	if err != nil || dbKey[0] != record.SpaceHint {
 		return whole, err
 	}
