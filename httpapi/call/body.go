@@ -102,7 +102,7 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 		maxSize = limit + 1
 		// The beginnings of large bodies must not fill the memory that is set aside for small requests,
 		// so this body counts as medium.
-		expected = c.env.Memory.Size() / 64 / BodyCopies
+		expected = c.env.Memory.Size() / 32 / BodyCopies
 	}
 
 	body := c.Body[:0]

@@ -32,7 +32,7 @@ type Stage struct {
 type sizeClass int
 
 const (
-	small  sizeClass = iota // up to 1/128 of the stage
+	small  sizeClass = iota // up to 1/64 of the stage
 	medium                  // up to 1/16
 	large
 	sizeClasses
@@ -93,7 +93,7 @@ func (s *Stage) used() int64 { return s.held[small] + s.held[medium] + s.held[la
 
 func (s *Stage) classOf(bytes int64) sizeClass {
 	switch {
-	case bytes <= s.size/128:
+	case bytes <= s.size/64:
 		return small
 	case bytes <= s.size/16:
 		return medium

@@ -93,9 +93,9 @@ func TestLargeRequestsStayOutOfTheReserve(t *testing.T) {
 	assert.False(t, announced.TryGrow(64*kib), "the first step of a large upload")
 
 	grown := hold(t, s, "", 512*kib)
-	fill(s, "", 1*mib)
+	fill(s, "", 2*mib)
 	before := s.Used()
-	assert.False(t, grown.TryGrow(1*mib), "a request that outgrows its class brings its bytes along")
+	assert.False(t, grown.TryGrow(2*mib), "a request that outgrows its class brings its bytes along")
 	assert.Equal(t, before, s.Used())
 }
 
