@@ -16,6 +16,10 @@ const (
 	// largeBlockBytes is reserved to read a table of an earlier format, which may have any value in any block.
 	largeBlockBytes = 8 << 20
 
+	// writeCopies is how often a write copies its new object before the memtable has it: into the record, and
+	// into the batch.
+	writeCopies = 2
+
 	// Reads and writes are two users of the stage, so that reads go on while writes stall.
 	readsUser  = "reads"
 	writesUser = "writes"
@@ -28,6 +32,15 @@ func reserveObject(memory *budget.Grant, size int) {
 	if size >= largeObject {
 		_ = memory.Add(context.Background(), int64(size)) // fails only if the context ends
 	}
+}
+
+// reserveCopies waits for the memory to store an object of size bytes, beside the old one if that is loaded.
+func (w *keyWrite) reserveCopies(size int) {
+	if size < largeObject {
+		return
+	}
+	needed := int64(len(w.oldValue) + writeCopies*size)
+	_ = w.memory.Add(context.Background(), needed-w.memory.Held()) // fails only if the context ends
 }
 
 // reserveLookup waits until the record of an object may be read.

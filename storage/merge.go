@@ -144,10 +144,10 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	asReceived := len(incoming.Siblings) == len(received.Siblings)
 	dropsSiblings := lastWriteWins && len(incoming.Siblings) > 1
 	result := incoming
-	w.newValue = buffers.Grow(w.newValue[:0], record.DigestLen+len(encoded))
-	w.newValue = append(w.newValue, absentValue...) // room for the digest
+	w.newValue = append(w.newValue[:0], absentValue...) // room for the digest
 	if asReceived && !dropsSiblings && supersedes(incoming, old) {
-		w.newValue = append(w.newValue, encoded...) // saves encoding it again
+		w.reserveCopies(len(encoded))
+		w.newValue = append(buffers.Grow(w.newValue, len(encoded)), encoded...) // saves encoding it again
 	} else {
 		kept := old
 		if state != nil {
@@ -164,7 +164,9 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 		if err != nil {
 			return false, objectsMissing, err
 		}
-		w.newValue = vclock.AppendObject(buffers.Grow(w.newValue, vclock.EncodedSize(result)), result)
+		size := vclock.EncodedSize(result)
+		w.reserveCopies(size)
+		w.newValue = vclock.AppendObject(buffers.Grow(w.newValue, size), result)
 		more = !bytes.Equal(w.newValue[record.DigestLen:], encoded)
 	}
 

@@ -13,7 +13,7 @@ type Stages struct {
 	Coordinator *Stage // forwarded writes, and the stored objects that writes and repairs copy
 	Finish      *Stage // what other requests wait for: the writes of repairs, and the ends of transactions
 	Replica     *Stage // requests of other nodes, and values on their way to the store
-	Store       *Stage // large objects that the store loads
+	Store       *Stage // large objects that the store loads or writes
 }
 
 // All returns the stages, for metrics.
