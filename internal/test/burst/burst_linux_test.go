@@ -27,7 +27,7 @@ var sizes = []struct {
 	{"160KB", 160_000},           // a hundred fill a batch
 	{"256KiB", 256<<10 - margin}, // a single read reserves larger objects first
 	{"400KiB", item.MaxSize - margin},
-	{"768KiB", 768<<10 - margin}, // what may use a budget's headroom
+	{"768KiB", 768<<10 - margin}, // near the largest small request with 512 MiB
 	{"1MiB", 1<<20 - margin},     // replica.LargeObject
 	{"4MiB", 4<<20 - margin},     // a page of a replica's scan; the writes of a transaction
 	{"16MiB", 16<<20 - margin},   // the default of --max-value

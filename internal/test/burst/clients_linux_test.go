@@ -327,7 +327,15 @@ func (c *cluster) connect(t *testing.T, node *proc.Process, r row, b behavior) *
 		require.NoError(t, pipeline.Handshake(conn, c.newRequest(node, c.heavy, row{target: "GET " + pipeline.Path}, 0)))
 		conn.pipeline, err = pipeline.NewConn(conn, func() {})
 		require.NoError(t, err)
+		return conn
 	}
+
+	// A node closes a connection without a first request after 5 s, and connecting all clients can take longer.
+	request := c.newRequest(node, c.heavy, row{target: "HEAD /livez"}, 0)
+	require.NoError(t, request.Write(conn.Conn))
+	response, err := http.ReadResponse(bufio.NewReader(conn.Conn), request)
+	require.NoError(t, err)
+	require.NoError(t, response.Body.Close())
 	return conn
 }
 
