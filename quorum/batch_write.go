@@ -22,6 +22,7 @@ import (
 // and a worker of its leader, so a batch gets more than its own slots only while few others need them.
 const (
 	maxSingleWrites = 64  // for each batch
+	maxShortWrites  = 4   // instead, for a short one
 	spareWriteSlots = 128 // in addition, for all batches of a node together
 )
 
@@ -33,7 +34,11 @@ func (c *Coordinator) putBatch(ctx context.Context, writes []*Write, memory *bud
 	var wg sync.WaitGroup
 	// A semaphore instead of an errgroup, whose Go would block the caller and with it the batched
 	// writes.
-	slots := make(chan struct{}, maxSingleWrites)
+	ownSlots := maxSingleWrites
+	if len(writes) <= maxShortKeys {
+		ownSlots = maxShortWrites
+	}
+	slots := make(chan struct{}, ownSlots)
 	putSingly := func(w *Write) {
 		wg.Go(func() {
 			release := takeSlot(slots, c.spareWrites)

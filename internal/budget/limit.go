@@ -41,20 +41,28 @@ func IsFairShare[Units int | int64](held, n, free Units) bool {
 
 // TryAcquire takes n > 0 units for a user, without blocking. If it returns nil, the caller must call
 // Release with the same arguments. Otherwise the error, which is meant for clients, names the limit.
-func (l *Limit) TryAcquire(user string, n int) error {
+func (l *Limit) TryAcquire(user string, n int) error { return l.tryAcquire(user, n, l.size) }
+
+// TryAcquireShort is TryAcquire for brief work. That may exceed the limit by a quarter, so that long work of the
+// same user does not get it refused.
+func (l *Limit) TryAcquireShort(user string, n int) error {
+	return l.tryAcquire(user, n, l.size+l.size/4)
+}
+
+func (l *Limit) tryAcquire(user string, n, size int) error {
 	if user == "" || !l.IsDivided() {
-		return l.take(n)
+		return l.take(n, size)
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	free := l.size - l.InUse()
+	free := size - l.InUse()
 	// If there is no room for anybody, the error must not blame the user.
 	if n <= free && !IsFairShare(l.byUser[user], n, free) {
 		l.rejections.Add(1)
 		return fmt.Errorf("this user's share of the limit of %d %s is used up", l.size, l.name)
 	}
-	if err := l.take(n); err != nil {
+	if err := l.take(n, size); err != nil {
 		return err
 	}
 	l.byUser[user] += n
@@ -62,8 +70,8 @@ func (l *Limit) TryAcquire(user string, n int) error {
 }
 
 // take takes n units regardless of users.
-func (l *Limit) take(n int) error {
-	if l.inUse.Add(int64(n)) <= int64(l.size) {
+func (l *Limit) take(n, size int) error {
+	if l.inUse.Add(int64(n)) <= int64(size) {
 		return nil
 	}
 	l.inUse.Add(-int64(n))

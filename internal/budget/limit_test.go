@@ -115,3 +115,15 @@ func TestLimitWithoutUserNeitherLocksNorAllocates(t *testing.T) {
 	})
 	assert.Zero(t, allocations)
 }
+
+func TestShortWorkHasRoomBeyondTheLimit(t *testing.T) {
+	for _, user := range []string{"", "alice"} {
+		limit := NewDividedLimit("batches", 64)
+		for limit.TryAcquire(user, 1) == nil {
+		}
+		long := limit.InUse()
+		for limit.TryAcquireShort(user, 1) == nil {
+		}
+		assert.Equal(t, long+long/4, limit.InUse(), "user %q", user)
+	}
+}
