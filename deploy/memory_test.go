@@ -65,8 +65,7 @@ func TestTransfersFitInOneGiB(t *testing.T) {
 	})
 }
 
-// The memory budgets add up to more than 1 GiB. No node is killed when all kinds of large work use them at
-// once, and each kind completes.
+// No node with 1 GiB is killed when all kinds of large work run at once, and each kind completes.
 func TestConcurrentWorkFitsInOneGiB(t *testing.T) {
 	effort.Require(t, effort.Nightly)
 	c := startLimitedCluster(t, newEngine(t))

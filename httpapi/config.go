@@ -133,7 +133,7 @@ type Config struct {
 	MaxRequests    int   // client requests in flight; 0 means 1024
 	MaxConnections int   // open connections; 0 means 10,000
 
-	// Memory is for requests and responses, and BulkMemory for exports and imports; nil creates 128 MiB.
+	// Memory is for requests and responses, and BulkMemory for exports and imports; each defaults to 128 MiB.
 	Memory     *budget.Stage
 	BulkMemory *budget.Stage
 

@@ -119,7 +119,7 @@ func (x *serverCall) authenticateLocal() {
 // those, or an import would be a way around it.
 func (x *serverCall) isAuditedLocalRequest() bool { return x.local.parent != nil && x.IsWrite() }
 
-// responseCopies is how often a local response is in memory: in bufferedResponse, in the client, and
+// responseCopies is the number of copies of a local response: in bufferedResponse, in the client, and
 // decoded.
 const responseCopies = 3
 

@@ -128,7 +128,7 @@ type groupScanAttempt struct {
 	responded tally.Set
 
 	responses []replica.ScanResponse   // of the replicas that have responded
-	memoryErr *request.Error           // set if the responses exceed the request's memory budget
+	memoryErr *request.Error           // set if the responses do not fit into the request's grant
 	reserved  [tally.MaxReplicas]int64 // bytes for the objects of each replica
 }
 

@@ -112,7 +112,7 @@ func (w *write) reserveReplacedSize(ctx context.Context, size int64) *request.Er
 	return nil
 }
 
-// replacedCopies returns how often the old object is read: by each replica, and by the store to update it.
+// replacedCopies returns the number of copies of the old object: one for each replica, and one for the store.
 func replacedCopies(t *target) int64 { return int64(len(t.replicas) + 1) }
 
 // read reads the write's key. The local replica may be stale, so the others can have a far larger object than

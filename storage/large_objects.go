@@ -16,7 +16,7 @@ const (
 	// largeBlockBytes is reserved to read a table of an earlier format, which may have any value in any block.
 	largeBlockBytes = 8 << 20
 
-	// writeCopies is how often a write copies its new object before the memtable has it: into the record, and
+	// writeCopies is how many times a write copies its new object before the memtable has it: into the record, and
 	// into the batch.
 	writeCopies = 2
 

@@ -7,7 +7,7 @@ const (
 	// rangeMemory is the size of that stage.
 	rangeMemory = 64 << 20
 
-	// textCopies is how often the text of a range is in memory. A backup has the lines, their concatenation
+	// textCopies is the number of copies of a range's text. A backup has the lines, their concatenation
 	// and its compressed form. A restore has the text, the decoded values and a request.
 	textCopies = 3
 

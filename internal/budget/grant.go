@@ -50,7 +50,7 @@ type request struct {
 	eviction *time.Timer // runs while the request is evictable and large
 }
 
-// NewGrant returns an empty grant for a user. The user "" has no share, and may use the whole stage.
+// NewGrant returns an empty grant for a user. The user "" is exempt from fair shares, and may use the whole stage.
 func (s *Stage) NewGrant(user string) Grant { return Grant{stage: s, user: user} }
 
 // NewGuaranteedGrant is NewGrant for work that limits its own memory, and that clients must not be able to
@@ -59,7 +59,7 @@ func (s *Stage) NewGuaranteedGrant(user string) Grant {
 	return Grant{stage: s, user: user, request: &request{user: user, guaranteed: true}}
 }
 
-// NewEvictableGrant is NewGrant for work that a client can delay without end. If it has held much for MaxTurn
+// NewEvictableGrant is NewGrant for work that a client can delay indefinitely. If it has held much for MaxTurn
 // while other requests of the user wait, evict is called on another goroutine, and must lead to the release.
 func (s *Stage) NewEvictableGrant(user string, evict func()) *Grant {
 	if s == nil {

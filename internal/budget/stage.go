@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Stage is a weighted semaphore of bytes. It admits waiting requests by four rules, in this order:
+// Stage is a weighted semaphore, usually of bytes. It admits waiting requests by four rules, in this order:
 //
 //  1. Small and medium requests may each hold an eighth of the stage, whatever larger ones hold.
 //  2. A user other than "" waits while holding more than IsFairShare allows, unless the requests of that
@@ -52,7 +52,7 @@ type flow struct {
 	waiters []*waiter // those that hold most first, and then the oldest
 }
 
-// waiter is a request's wish for more memory.
+// waiter is a request that waits for more memory.
 type waiter struct {
 	request *request
 	account *account

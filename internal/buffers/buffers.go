@@ -2,7 +2,7 @@
 // it: the runtime clears it, and the kernel often has to map its pages again.
 //
 // The package refers to free buffers only weakly. The garbage collector reclaims them as if they had
-// been dropped, so they never add to the live heap and need no memory budget. In a sync.Pool, they
+// been dropped, so they never add to the live heap and need no reservation. In a sync.Pool, they
 // would survive a collection and raise the heap size that triggers the next one.
 //
 // All functions are safe for concurrent use.

@@ -18,7 +18,7 @@ const (
 	// bounds the total.
 	unreservedBytes = 128 << 10
 
-	// responseCopies is how often an object is in memory: as read, and in the encoded response.
+	// responseCopies is the number of copies of an object: as read, and in the encoded response.
 	responseCopies = 2
 
 	// maxMisses is how many objects must have been too large before they stand for the remaining ones.

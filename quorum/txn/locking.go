@@ -37,7 +37,7 @@ const (
 	// for it. maxKeysInFlight bounds the total.
 	maxUnreservedValue = 64 << 10
 
-	// lockCopies is how often a larger value is in memory: it is copied for every replica, by its lock and
+	// lockCopies is the number of copies of a larger value: it is copied for every replica, by its lock and
 	// again by its release.
 	lockCopies = 4
 )

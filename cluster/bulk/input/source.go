@@ -19,7 +19,7 @@ import (
 
 const readBuffer = 256 << 10
 
-// recordCopies is how often a record is in memory: as read, as parsed, and in a request.
+// recordCopies is the number of copies of a record in memory: as read, as parsed, and in a request.
 const recordCopies = 3
 
 // errLongRecord is wrapped by the error for a record that exceeds the limit.
