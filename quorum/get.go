@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -138,6 +139,8 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 				return ReadResult{}, ringConflict{}, outcome.err
 			case outcome.err != nil:
 				return ReadResult{}, t.ringConflict(attempt.results, t.allReplicas()), outcome.err
+			case attempt.needsLeader(outcome.result.Object, nil):
+				return ReadResult{}, ringConflict{}, attempt.newError(api.CodeQuorumTimeout, ctx.Err(), nil, "the key is locked or has expired, and no time was left to ask its leader: try again")
 			case attempt.isValidUnderCurrentRing():
 				attempt.sampleRead(first, outcome.result.Object)
 				return outcome.result, ringConflict{}, nil
