@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/preauth"
 	"github.com/rondodb/rondo/internal/rawtcp"
@@ -46,6 +47,7 @@ type Server struct {
 	listener     net.Listener   // nil before Open
 	running      sync.WaitGroup // acceptLoop, watchdogLoop, the connections, long polls and incomplete requests
 	pools        [numQueues]*workerPool
+	smallWrites  *budget.Stage  // they cannot wait, so they do not compete for Config.Memory
 	jobs         sync.Pool      // of *job
 	unidentified *preauth.Conns // connections without a successful hello yet
 	assembly     assembly       // of multipart requests
@@ -86,6 +88,7 @@ func NewServer(config Config) (*Server, error) {
 		config:         config,
 		createdAt:      time.Now(),
 		drained:        make(chan struct{}, 1),
+		smallWrites:    budget.NewStage("small_writes", config.Memory.Size()/2),
 		conns:          map[net.Conn]*serverConn{},
 		sessions:       map[session]*serverConn{},
 		loggedWarnings: map[string]struct{}{},

@@ -193,9 +193,9 @@ func (c *serverConn) handleWrite(f frame, deadline int64) error {
 	// A large frame has its memory already. A small write is rejected instead of waiting for memory,
 	// so that it never blocks the requests behind it.
 	if !f.owned {
-		c.memory = c.server.config.Memory.NewGrant("")
+		c.memory = c.server.smallWrites.NewGrant("")
 		if !c.memory.TryGrow(int64(len(object))) {
-			c.respondError(f.header, newRejectionError(codeOverloaded, c.memory.Refuse().Error()), true)
+			c.respondError(f.header, newRejectionError(codeOverloaded, c.server.config.Memory.Refuse().Error()), true)
 			return nil
 		}
 	}

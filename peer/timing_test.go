@@ -396,7 +396,7 @@ func TestInFlightBudget(t *testing.T) {
 			done func(error),
 		) {
 			time.AfterFunc(10*time.Second, func() { done(nil) })
-		}}, func(c *Config) { c.Memory = budget.NewStage("replica_memory", 100_000) },
+		}}, func(c *Config) { c.Memory = budget.NewStage("replica_memory", 200_000) },
 		func(t *testing.T, pipes *pipes, server *Server, client *Client) {
 			results := make(chan error, 5)
 			send := func(size int) {
