@@ -27,12 +27,13 @@ const (
 // planMemory fills in the defaults of Memory and Cache.
 func (c *Config) planMemory() error {
 	if c.Memory != 0 && c.Memory < minMemory {
-		return fmt.Errorf("--memory is %d bytes, but must be at least 64MiB: give a node 512MiB or more", c.Memory)
+		return fmt.Errorf("--memory is %d bytes, but must be at least 64MiB: give it a unit, as in 1GiB", c.Memory)
 	}
-	c.Memory = cmp.Or(c.Memory, sysmem.Limit())
+	c.Memory = min(cmp.Or(c.Memory, sysmem.Unknown), sysmem.Limit())
 	if c.Memory == sysmem.Unknown {
 		c.Memory = assumedMemory
 	}
+	c.Memory -= c.Memory % mebibyte
 	c.Cache = max(cmp.Or(c.Cache, autoCacheSize(c.Memory)), minCache)
 	return nil
 }

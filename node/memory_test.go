@@ -41,9 +41,13 @@ func TestMemorySettingSizesTheCache(t *testing.T) {
 		lookup := func(name string) (string, bool) { return value, name == "memory" }
 		return LoadConfig("", lookup, lookup)
 	}
-	config, err := load("2GiB")
+	config, err := load("512MiB")
 	require.NoError(t, err)
-	assert.EqualValues(t, 256<<20, config.Cache)
+	assert.EqualValues(t, 64<<20, config.Cache)
+
+	config, err = load("1000TiB")
+	require.NoError(t, err)
+	assert.LessOrEqual(t, config.Memory, sysmem.Limit())
 
 	_, err = load("1024")
 	assert.ErrorContains(t, err, "--memory is 1024 bytes, but must be at least 64MiB")

@@ -105,7 +105,7 @@ func explainInUse(err error) error {
 // though it may still be waiting for its ring (see Ready). After an error, everything it had opened
 // is closed again.
 func (n *Node) Open() (err error) {
-	n.log.Info("starting Rondo", "version", Version(), "name", n.config.Name)
+	n.log.Info("starting Rondo", "version", Version(), "name", n.config.Name, "memory", formatSize(n.config.Memory))
 
 	// This comes first because a missing secret file is created, possibly in the data directory.
 	if err := CheckDataFormat(n.config.Data); err != nil {

@@ -319,7 +319,7 @@ func (c *Config) settings() []Setting {
 			Group:       groupStorage,
 			Placeholder: "SIZE",
 			Default:     "auto",
-			Help:        "memory of the node, from which it sizes its cache and admits requests; set it if other programs share the machine (auto: the memory of the machine or container)",
+			Help:        "the most memory for which the node sizes its cache and admits requests; set it if other programs share the machine (auto, and at most: the memory of the machine or container)",
 			value:       sizeValue(&c.Memory),
 		},
 		{

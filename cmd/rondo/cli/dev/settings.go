@@ -159,6 +159,7 @@ func (o *options) nodeVariables() (map[string]string, error) {
 		"RONDO_BACKUP_TO": backups,
 		"RONDO_CACHE":     "32MiB",
 		"RONDO_LOG_LEVEL": "warn",
+		"RONDO_MEMORY":    "1GiB",
 	}
 	maps.Copy(variables, o.settings)
 	if o.expose {
