@@ -325,9 +325,9 @@ func (im *Import) importRound(ctx context.Context) (readErr, err error) {
 			continue
 		}
 
-		holdsMuch := rec.memory != nil && rec.memory.Held() >= im.engine.Memory.Size()/4
+		isEvictable := rec.memory.IsLarge()
 		sender.add(rec)
-		if holdsMuch {
+		if isEvictable {
 			break // if the next line waited for it during a slow write, the import would evict itself
 		}
 	}

@@ -120,6 +120,9 @@ func (g *Grant) Held() int64 {
 	return g.held
 }
 
+// IsLarge reports whether the grant holds enough to be evicted.
+func (g *Grant) IsLarge() bool { return g.Held() > 0 && g.stage.classOf(g.held) == large }
+
 func (g *Grant) isUnlimited() bool { return g == nil || g.stage == nil }
 
 func (g *Grant) uncounted() int64 { return min(g.stage.size/4096, maxUncounted) }
