@@ -122,8 +122,9 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 	var writes []batchedWrite
 	var updates []storage.Write // parallel to writes
 	progress := &batchProgress{}
+	user := request.UserOf(ctx)
 	for _, p := range plans {
-		w := c.newWrite(ctx, &p.writePlan)
+		w := c.newWrite(&p.writePlan, c.config.Memory.Coordinator.NewGrant(user))
 		w.version.Base = p.base
 		w.batch = progress
 		update, e := w.beginUpdate(&w.firstRound, w.createVersion)

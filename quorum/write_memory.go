@@ -6,6 +6,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
@@ -42,6 +43,25 @@ func (c *Coordinator) adoptMessage(ctx context.Context) (*budget.Grant, error) {
 // copiesOfWrite returns the memory of a write: its value once, and its object once for each replica.
 func copiesOfWrite(t *target, valueBytes, objectBytes int) int64 {
 	return int64(valueBytes + objectBytes*len(t.replicas))
+}
+
+// reserveForWrite waits until a grant holds a total of bytes.
+func (c *Coordinator) reserveForWrite(ctx context.Context, options *WriteOptions, memory *budget.Grant, bytes int64) *request.Error {
+	if memory.TryGrow(bytes) {
+		return nil
+	}
+	// A forwarded write occupies a worker of the peer server meanwhile. Those of transactions have their own.
+	if options.isForwarded && c.laneFor(options).op == peer.OpCoordinate {
+		user := request.UserOf(ctx)
+		if err := c.waitingForwards.TryAcquire(user, 1); err != nil {
+			return request.LimitError(err)
+		}
+		defer c.waitingForwards.Release(user, 1)
+	}
+	if err := memory.Grow(ctx, bytes); err != nil {
+		return request.LimitError(err)
+	}
+	return nil
 }
 
 // reserveCopies reserves the memory for a new object, without waiting.
@@ -105,8 +125,8 @@ func (w *write) reserveReplacedSize(ctx context.Context, size int64) *request.Er
 	}
 	w.releaseReplaced()
 	w.replaced = w.memory.NewSibling()
-	if err := w.replaced.Grow(ctx, replacedCopies(w.target)*size); err != nil {
-		return request.LimitError(err)
+	if e := w.c.reserveForWrite(ctx, &w.options, &w.replaced, replacedCopies(w.target)*size); e != nil {
+		return e
 	}
 	w.replacedSize = size
 	return nil

@@ -245,3 +245,23 @@ func (s *gatedUpdates) Overwrite(key ring.Key, overwriter storage.Overwriter, fn
 	<-s.gate
 	return s.memStore.Overwrite(key, overwriter, fn)
 }
+
+// Each occupies a worker of the peer server while it waits.
+func TestFewForwardedWritesWaitForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, entry, key := newSingleOwner(t)
+		limit := owner.coordinator.waitingForwards
+		defer exhaust(owner.memory().Coordinator)()
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		for range limit.Size() + 3 {
+			writers.Go(func() {
+				_, err := entry.coordinator.Put(t.Context(), key, textOfSize(100<<10), WriteOptions{})
+				assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeOverloaded).Outcome)
+			})
+			synctest.Wait()
+		}
+		assert.Equal(t, limit.Size(), limit.InUse())
+		assert.EqualValues(t, 3, limit.Rejections())
+	})
+}
