@@ -27,7 +27,7 @@ const (
 // planMemory fills in the defaults of Memory and Cache.
 func (c *Config) planMemory() error {
 	if c.Memory != 0 && c.Memory < minMemory {
-		return fmt.Errorf("--memory is %d bytes, but must be at least 64MiB: give it a unit, as in 1GiB", c.Memory)
+		return fmt.Errorf("--memory (RONDO_MEMORY) is %d bytes, but must be at least 64MiB: give it a unit, as in 1GiB", c.Memory)
 	}
 	c.Memory = min(cmp.Or(c.Memory, sysmem.Unknown), sysmem.Limit())
 	if c.Memory == sysmem.Unknown {

@@ -50,7 +50,7 @@ func TestMemorySettingSizesTheCache(t *testing.T) {
 	assert.LessOrEqual(t, config.Memory, sysmem.Limit())
 
 	_, err = load("1024")
-	assert.ErrorContains(t, err, "--memory is 1024 bytes, but must be at least 64MiB")
+	assert.ErrorContains(t, err, "--memory (RONDO_MEMORY) is 1024 bytes, but must be at least 64MiB")
 }
 
 // docs/operations/limits.md shows these sizes.
