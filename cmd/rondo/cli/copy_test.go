@@ -21,7 +21,7 @@ import (
 func realCluster(t *testing.T) (*client.Client, func(want int, said string, args ...string)) {
 	t.Helper()
 	url := cluster(t)
-	c, err := client.New(client.Config{Nodes: []string{url}})
+	c, err := client.New(client.Config{Nodes: []string{url}, Timeout: 45 * time.Second})
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c, func(want int, said string, args ...string) {
@@ -173,8 +173,11 @@ func TestEmpty(t *testing.T) {
 			Key: api.Key(fmt.Sprintf("%d/%d", i%2, i)), Value: api.Value{Data: []byte("1")},
 		})
 	}
-	_, err := c.Batch(t.Context(), "b", batch)
+	results, err := c.Batch(t.Context(), "b", batch)
 	require.NoError(t, err)
+	for _, result := range results {
+		require.Equal(t, http.StatusOK, result.Status, "%+v", result)
+	}
 	run(shell.ExitUsage, "--yes", "empty", "b")
 	run(shell.ExitOK, "deleted 250 keys of b", "empty", "b", "--prefix", "1/", "--yes")
 	run(shell.ExitOK, "deleted 0 keys of b", "empty", "b", "--prefix", "1/", "--yes")
