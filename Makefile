@@ -236,11 +236,11 @@ RACE_FLAGS  = -race -gcflags=all=-dwarf=false $(RACE_EXEMPT:%=-gcflags=%=-race=f
 
 RACE = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 $(RACE_ENV) $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) -skip "^($(RACE_SKIPPED))$$" $(RACE_PACKAGES)
 
-# Package node takes most of the time, so its tests can take turns: each runs in one of RACE_TURNS consecutive
+# A few packages take most of the time, so their tests can take turns: each runs in one of RACE_TURNS consecutive
 # commits. A name that another package has too is never skipped.
 RACE_TURNS  ?= 1
 RACE_SKIPPED = $$(git grep -o '^func Test\w*' -- '*_test.go' | awk -F ':func ' -v turns=$(RACE_TURNS) -v commit=$$(git rev-list --count HEAD) \
-	'{uses[$$2]++} $$1 ~ /^node\/[^\/]*$$/ && (++n + commit) % turns {waits[$$2]} END {for (name in waits) if (uses[name] == 1) print name}' | paste -sd '|')
+	'{uses[$$2]++} $$1 ~ /^(node|gossip|storage|cluster\/topology)\/[^\/]*$$/ && (++n + commit) % turns {waits[$$2]} END {for (name in waits) if (uses[name] == 1) print name}' | paste -sd '|')
 
 # CI calls this early, to compile while the system tests wait.
 .PHONY: race-compile
