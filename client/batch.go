@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -35,6 +34,9 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 	}
 	if !c.reportsOverload {
 		c.retryOverloadedOperations(ctx, bucket, operations, results)
+	}
+	if c.session == nil {
+		return results, nil
 	}
 	for i, result := range results {
 		path := pathOf(bucket, string(operations[i].Key))
@@ -152,7 +154,7 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 	r.Path = strings.TrimSuffix(r.Path, "/")
 	r.Query.Del("ttl") // each operation has its own
 	r.ReadOnly = true
-	r.Body = []byte{'['}
+	r.Body = append(make([]byte, 0, estimateBatchBytes(operations)), '[')
 	for i, o := range operations {
 		if i > 0 {
 			r.Body = append(r.Body, ',')
@@ -181,6 +183,17 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 	return response.Results, nil
 }
 
+// estimateBatchBytes returns about the size of a batch's body.
+func estimateBatchBytes(operations []api.Operation) int {
+	const otherFields = 64
+	size := len("[]")
+	for i := range operations {
+		o := &operations[i]
+		size += len(o.Key) + len(o.Value.Data) + len(o.Context) + otherFields
+	}
+	return size
+}
+
 // applyDefaults fills in an operation's unset fields from the session and the options.
 func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 	put := !o.Get && !o.Patch && !o.Delete
@@ -190,7 +203,9 @@ func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 	} else if o.Patch {
 		method = http.MethodPatch
 	}
-	o.Context = cmp.Or(o.Context, c.session.context(pathOf(bucket, string(o.Key)), method))
+	if c.session != nil {
+		o.Context = cmp.Or(o.Context, c.session.context(pathOf(bucket, string(o.Key)), method))
+	}
 	if o.Restore != nil {
 		return // its versions have their own types and expiry
 	}
@@ -285,7 +300,7 @@ func objectOf(bucket, key string, r *api.Result) (*api.Object, error) {
 	if r.Status != http.StatusOK && r.Code != api.CodeKeyNotFound {
 		return object, &Error{Problem: r.Problem}
 	}
-	if err := json.Unmarshal(r.Receipt, &object.Receipt); err != nil {
+	if err := decodeReceipt(r.Receipt, &object.Receipt); err != nil {
 		return object, fmt.Errorf("response from %s: decode receipt: %w", r.From, err)
 	}
 	return object, nil

@@ -17,10 +17,25 @@ const typicalTextBytes = 160
 
 // decodeResponse decodes a JSON document like json.Unmarshal.
 func decodeResponse(body []byte, out api.Response) error {
-	if object, ok := out.(*api.Object); ok && scanObject(body, object) {
+	if scanResponse(body, out) {
 		return nil
 	}
 	return json.Unmarshal(body, out)
+}
+
+// scanResponse is scanObject for all responses that the scanner knows.
+func scanResponse(body []byte, out api.Response) bool {
+	switch out := out.(type) {
+	case *api.Object:
+		return scanObject(body, out)
+	case *api.Page[api.Object]:
+		return scanPage(body, out, (*objectScanner).object)
+	case *api.Page[api.Key]:
+		return scanPage(body, out, (*objectScanner).key)
+	case *api.Results:
+		return scanResults(body, out)
+	}
+	return false
 }
 
 // scanObject decodes the response to a request for one key, several times faster than encoding/json.
@@ -32,12 +47,22 @@ func scanObject(body []byte, object *api.Object) bool {
 	s := objectScanner{rest: body}
 	s.texts.Grow(typicalTextBytes)
 	o := *object
+	s.object(&o)
+	if !s.isComplete() {
+		return false
+	}
+	*object = o
+	return true
+}
+
+// object consumes the response for one key, or an element of a page with values.
+func (s *objectScanner) object(o *api.Object) {
 	for name := range s.fields {
 		switch string(name) {
 		case "bucket":
 			o.Bucket = s.text()
 		case "key":
-			o.Key = api.Key(s.text())
+			s.key(&o.Key)
 		case "context":
 			o.Context = s.text()
 		case "values":
@@ -58,12 +83,6 @@ func scanObject(body []byte, object *api.Object) bool {
 			s.skipValue()
 		}
 	}
-
-	if s.failed || len(bytes.TrimLeft(s.rest, " \t\r\n")) > 0 {
-		return false
-	}
-	*object = o
-	return true
 }
 
 // objectScanner consumes JSON. Once it has failed, nothing is left to consume, and its results are
@@ -72,6 +91,15 @@ type objectScanner struct {
 	rest   []byte
 	failed bool
 	texts  strings.Builder // holds the results of text, so that they share an allocation
+
+	// copiesValues is set for responses with many keys, or one value that the caller keeps would keep them all
+	// in memory.
+	copiesValues bool
+}
+
+// isComplete reports whether the whole input was consumed.
+func (s *objectScanner) isComplete() bool {
+	return !s.failed && len(bytes.TrimLeft(s.rest, " \t\r\n")) == 0
 }
 
 func (s *objectScanner) fail() {
@@ -192,6 +220,9 @@ func (s *objectScanner) version() (v api.Value) {
 	if err != nil || v.Data == nil {
 		s.fail()
 	}
+	if s.copiesValues && encoded == nil {
+		v.Data = bytes.Clone(v.Data)
+	}
 	return v
 }
 
@@ -247,6 +278,9 @@ func (s *objectScanner) count() int {
 	}
 	return int(n)
 }
+
+// key consumes a key in UTF-8 without escapes.
+func (s *objectScanner) key(k *api.Key) { *k = api.Key(s.text()) }
 
 // text consumes a string without escapes.
 func (s *objectScanner) text() string {
