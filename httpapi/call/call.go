@@ -196,7 +196,7 @@ func (c *Call) End() {
 // Recycled returns an empty Call that takes over the buffers of c, except for large ones.
 func (c *Call) Recycled() Call {
 	return Call{
-		Response: Response{Buf: recycleBuffer(c.Response.Buf)},
+		Response: Response{Buf: buffers.Recycle(c.Response.Buf)},
 		Query:    c.Query.recycled(),
 		Body:     buffers.Recycle(c.Body),
 		Scratch:  recycleBuffer(c.Scratch),

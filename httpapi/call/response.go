@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -17,6 +18,9 @@ const (
 	// MaxBuffered is the size in bytes above which a response is sent in chunks instead of being
 	// buffered as a whole.
 	MaxBuffered = 32 << 10
+
+	// maxWholeResponse is the size in bytes up to which Call.ExpectResponse lifts that limit.
+	maxWholeResponse = 256 << 10
 
 	// LineTimeout is how long a client may take to receive one line of a streamed response.
 	LineTimeout = 30 * time.Second
@@ -74,6 +78,7 @@ type Response struct {
 	bufferAll bool  // Flush does nothing, so that Finish knows the length
 	measuring bool  // output is counted in measured instead of being sent
 	measured  int64 // bytes
+	extraRoom int   // bytes that may be buffered beyond MaxBuffered; see Call.ExpectResponse
 
 	pretty   bool      // the client has asked for indented JSON
 	indenter *indenter // formats the body; nil unless pretty is set and the body is a JSON document
@@ -200,11 +205,31 @@ func (r *Response) Flush() {
 	}
 }
 
-// FlushIfLarge calls Flush if Buf has grown beyond MaxBuffered.
+// FlushIfLarge calls Flush if Buf has grown beyond MaxBuffered, and what Call.ExpectResponse has added.
 func (r *Response) FlushIfLarge() {
-	if len(r.Buf) > MaxBuffered {
+	if len(r.Buf) > MaxBuffered+r.extraRoom {
 		r.Flush()
 	}
+}
+
+// ExpectResponse lets a response of about size bytes go out in one piece and with its length, if it is not
+// too large and Memory can spare a buffer. Each chunk would take several system calls, and the client would
+// have to grow its own buffer. It must be called before anything is added to Response.Buf.
+func (c *Call) ExpectResponse(size int) {
+	if size <= MaxBuffered || size > maxWholeResponse {
+		return
+	}
+	// Few different capacities let more buffers be reused. The last step is for the value that exceeds the room.
+	const step = 64 << 10
+	room := (size + step - 1) / step * step
+	capacity := room + step
+	held := c.Memory.Held()
+	if c.Memory.GrowSpare(int64(capacity)) < int64(capacity) {
+		c.Memory.Shrink(held)
+		return
+	}
+	c.Response.Buf = buffers.Get(capacity)
+	c.Response.extraRoom = room - MaxBuffered
 }
 
 // Finish sends the rest of the body. If nothing was sent before, the response has a Content-Length.

@@ -292,6 +292,12 @@ func operationContentType(op *api.Operation) (string, error) {
 
 // sendBatchResults sends the results in request order, and adds the operations to the audit log.
 func sendBatchResults(c *call.Call, operations *batch, fullReceipt bool) {
+	size := len(operations.isRead) * typicalEntryBytes
+	for i := range operations.reads {
+		size += int(totalValueBytes(operations.reads[i].Result.Object))
+	}
+	c.ExpectResponse(size)
+
 	out := &c.Response
 	out.BeginJSON(http.StatusOK)
 	out.Buf = append(out.Buf[:0], `{"results":[`...)

@@ -20,6 +20,9 @@ const (
 	// timeFormat is RFC 3339 in UTC, with nanoseconds and a fixed length.
 	timeFormat = "2006-01-02T15:04:05.000000000Z"
 
+	// typicalEntryBytes is about the size of a page's entry or a batch's result, without its values.
+	typicalEntryBytes = 384
+
 	// chunkSize is how many bytes of a large value are encoded at a time. It is a multiple of 3, so
 	// that base64 chunks can be concatenated.
 	chunkSize = 24 << 10

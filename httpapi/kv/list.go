@@ -169,6 +169,9 @@ func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListO
 
 // sendPage sends a page of a listing. A large page with values is streamed, without a Content-Length.
 func sendPage(c *call.Call, page *quorum.ListPage, withValues bool, preview previewSize) {
+	if withValues && preview == noPreview {
+		c.ExpectResponse(page.Size + len(page.Keys)*typicalEntryBytes)
+	}
 	out := &c.Response
 	out.BeginJSON(http.StatusOK)
 	out.Buf = append(out.Buf[:0], `{"keys":[`...)
