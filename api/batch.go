@@ -66,7 +66,7 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			o.Patch = name == "patch"
 			o.Delete = name == "delete"
 			isRestore = name == "restore"
-			return json.Unmarshal(raw, &o.Key)
+			return o.Key.UnmarshalJSON(bytes.TrimSpace(raw))
 		case "values":
 			return decodeRestoredVersions(raw, &o.Restore)
 		case "if_missing":

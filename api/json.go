@@ -23,6 +23,9 @@ var (
 // IsJSON reports whether a content type is application/json or has the suffix +json (RFC 6839).
 // Case and parameters are ignored. The empty type is not JSON.
 func IsJSON(contentType string) bool {
+	if contentType == "application/json" {
+		return true
+	}
 	media, _, _ := strings.Cut(contentType, ";")
 	media = strings.ToLower(strings.TrimSpace(media))
 	return media == "application/json" || strings.HasSuffix(media, "+json")

@@ -49,7 +49,11 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 		case "base64":
 			encoded, err = jsontext.Unquote(raw)
 		case "content_type":
-			err = json.Unmarshal(raw, &v.ContentType)
+			if plain, ok := plainString(raw); ok {
+				v.ContentType = string(plain)
+			} else {
+				err = json.Unmarshal(raw, &v.ContentType)
+			}
 		case "modified":
 			err = json.Unmarshal(raw, &v.Modified)
 		case "expires":
@@ -286,6 +290,10 @@ type Key string
 // such as invalid UTF-8 or an unpaired surrogate, because a lenient decoder would map different
 // keys to the same one.
 func (k *Key) UnmarshalJSON(b []byte) error {
+	if plain, ok := plainString(b); ok {
+		*k = Key(plain)
+		return nil
+	}
 	s := string(b)
 	if strings.HasPrefix(s, `"`) {
 		var out string
@@ -309,6 +317,13 @@ func (k *Key) UnmarshalJSON(b []byte) error {
 	raw, err := DecodeBase64(*doc.Base64)
 	*k = Key(raw)
 	return err
+}
+
+// plainString returns what is between the quotes, if b is a JSON string in UTF-8 without escapes. Such
+// strings skip encoding/json, because a batch has many.
+func plainString(b []byte) ([]byte, bool) {
+	plain, ok := jsontext.WithoutQuotes(b)
+	return plain, ok && !slices.ContainsFunc(plain, jsontext.NeedsEscape) && utf8.Valid(plain)
 }
 
 // MarshalJSON writes the form that UnmarshalJSON reads, with as few escapes as JSON allows.

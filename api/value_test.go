@@ -154,3 +154,19 @@ func TestValueThatContradictsBase64IsRejected(t *testing.T) {
 		assert.ErrorContains(t, json.Unmarshal([]byte(in), new(Value)), `"base64" is not a copy of "value"`, in)
 	}
 }
+
+// FuzzPlainString checks that the strings which skip encoding/json mean the same to it.
+func FuzzPlainString(f *testing.F) {
+	for _, seed := range []string{`"key"`, `""`, `"é"`, `"`, `"a"b"`, `"a\n"`, "\"\n\"", "\"\xff\"", ` "a"`, `null`} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, input []byte) {
+		plain, ok := plainString(input)
+		if !ok {
+			return
+		}
+		var want string
+		require.NoError(t, json.Unmarshal(input, &want))
+		require.Equal(t, want, string(plain))
+	})
+}

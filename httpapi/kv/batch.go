@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
+	"slices"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
@@ -144,8 +145,8 @@ func (h *Handlers) parseBatch(c *call.Call, query *BatchQuery, elements [][]byte
 	if err != nil {
 		return nil, err
 	}
-	operations := &batch{table: table}
-	firstUse := map[string]int{} // by key: the index of the first valid operation on it
+	operations := &batch{table: table, isRead: make([]bool, 0, len(elements))}
+	firstUse := make(map[string]int, len(elements)) // by key: the index of the first valid operation on it
 	for index, element := range elements {
 		valid := h.addOperation(c, query, operations, element)
 		if !valid {
@@ -183,6 +184,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 	var op api.Operation
 	err := h.parseOperation(c, &op, element)
 	key := ring.NewKey(c.BucketID, c.Key)
+	remaining := cap(operations.isRead) - len(operations.isRead) // including this one
 	operations.isRead = append(operations.isRead, op.Get)
 
 	if op.Get {
@@ -198,7 +200,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 		if read.Err == nil && op.Context != "" {
 			read.Options.Session, read.Err = decodeContext(c, op.Context)
 		}
-		operations.reads = append(operations.reads, read)
+		operations.reads = append(slices.Grow(operations.reads, remaining), read)
 		return read.Err == nil
 	}
 
@@ -220,7 +222,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 	if write.Err == nil {
 		write.Err = checkTableWrite(c, operations.table, &write.Value)
 	}
-	operations.writes = append(operations.writes, write)
+	operations.writes = append(slices.Grow(operations.writes, remaining), write)
 	operations.ignoresReadOnly = append(operations.ignoresReadOnly, op.IgnoreReadOnly)
 	return write.Err == nil
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -17,9 +18,6 @@ import (
 // response, and may flush it.
 
 const (
-	// timeFormat is RFC 3339 in UTC, with nanoseconds and a fixed length.
-	timeFormat = "2006-01-02T15:04:05.000000000Z"
-
 	// typicalEntryBytes is about the size of a page's entry or a batch's result, without its values.
 	typicalEntryBytes = 384
 
@@ -156,7 +154,7 @@ func appendSiblingMetadata(dst []byte, sibling *vclock.Sibling) []byte {
 	dst = append(dst, `,"content_type":`...)
 	dst = appendString(dst, sibling.ContentType)
 	dst = append(dst, `,"modified":"`...)
-	dst = timestampToTime(sibling.Time).AppendFormat(dst, timeFormat)
+	dst = appendTimestamp(dst, sibling.Time)
 	dst = append(dst, '"')
 	dst = appendExpiry(dst, sibling.Expiry)
 
@@ -175,7 +173,7 @@ func appendExpiry(dst []byte, expiry uint64) []byte {
 		return dst
 	}
 	dst = append(dst, `,"expires":"`...)
-	dst = timestampToTime(expiry).AppendFormat(dst, timeFormat)
+	dst = appendTimestamp(dst, expiry)
 	return append(dst, '"')
 }
 
@@ -241,7 +239,10 @@ func appendReceiptEnd(dst []byte, receipt *api.Receipt, full bool) []byte {
 // appendString appends a JSON string. It replaces invalid UTF-8, so it must never be used for keys or
 // values.
 func appendString(dst []byte, s string) []byte {
-	return api.AppendString(dst, strings.ToValidUTF8(s, "\uFFFD"))
+	if !utf8.ValidString(s) { // this check is much faster than that of ToValidUTF8
+		s = strings.ToValidUTF8(s, "\uFFFD")
+	}
+	return api.AppendString(dst, s)
 }
 
 // appendInt appends a literal prefix and a decimal number.
@@ -257,6 +258,17 @@ func appendHex(dst []byte, n uint64) []byte {
 		dst = append(dst, digits[n>>shift&0xf])
 	}
 	return dst
+}
+
+// appendTimestamp appends RFC 3339 in UTC, with nanoseconds and a fixed length. It adds the fraction itself,
+// because package time is several times slower for a layout with trailing zeros.
+func appendTimestamp(dst []byte, timestamp uint64) []byte {
+	t := timestampToTime(timestamp)
+	dst = t.AppendFormat(dst, time.RFC3339)
+	end := len(dst) - len("Z")
+	dst = strconv.AppendInt(dst[:end], 1e9+int64(t.Nanosecond()), 10)
+	dst[end] = '.' // in place of the leading 1
+	return append(dst, 'Z')
 }
 
 // timestampToTime converts a hybrid timestamp to UTC. It clamps timestamps that overflow an int64 of

@@ -52,3 +52,14 @@ func FuzzValueForm(f *testing.F) {
 		}
 	})
 }
+
+func TestTimestampHasFixedLength(t *testing.T) {
+	for timestamp, want := range map[uint64]string{
+		0:                         "1970-01-01T00:00:00.000000000Z",
+		1_798_279_200_000_000_010: "2026-12-26T10:00:00.000000010Z",
+		1_798_279_200_999_999_999: "2026-12-26T10:00:00.999999999Z",
+		1 << 63:                   "2262-04-11T23:47:16.854775807Z",
+	} {
+		assert.Equal(t, "at "+want, string(appendTimestamp([]byte("at "), timestamp)))
+	}
+}
