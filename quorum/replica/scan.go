@@ -182,6 +182,9 @@ func (s *scanner) skipsKey(position Position) bool {
 	return !found
 }
 
+// typicalPageKeys bounds the room for entries that a scan allocates at once.
+const typicalPageKeys = 128
+
 // scanKeys scans the listing index of whole partitions, or of one key group.
 func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 	req := s.req
@@ -216,6 +219,9 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		if req.MaxBytes > 0 && req.listsWholePartitions() {
 			entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position))
 			s.totalSize += entry.Size
+		}
+		if s.response.Entries == nil {
+			s.response.Entries = make([]ScanEntry, 0, min(max(req.Limit, 1), typicalPageKeys))
 		}
 		s.response.Entries = append(s.response.Entries, entry)
 		s.nameBytes += len(name)
