@@ -204,8 +204,9 @@ func TestGrantsFilterKeys(t *testing.T) {
 		{eu, "GET /v1/kv/orders?prefix=eu/1", "", 200, "eu/1", ""},
 		{eu, "GET /v1/kv/orders", "", 403, `prefix= for those that begin with \"eu/\"`, "us/1"},
 		{eu, "GET /v1/kv/orders?prefix=e", "", 403, "prefix=", ""},
-		// the cursor may reveal the value and the key at which the search stopped
-		{eu, "GET /v1/kv/orders?prefix=eu/&by=mail&is=a", "", 403, "read all of it", ""},
+		{eu, "GET /v1/kv/orders?prefix=eu/&by=mail&is=a", "", 400, "no such index", ""},
+		{eu, "GET /v1/kv/orders?by=mail&is=a", "", 403, "prefix=", ""},
+		{eu, "GET /v1/kv/orders?prefix=e&by=mail&is=a&count=true", "", 403, "prefix=", ""},
 		{eu, "GET /v1/kv/carts?prefix=a&by=mail&is=a", "", 400, "no such index", ""},
 		{eu, "POST /v1/kv/orders", `[{"put":"eu/2","value":1},{"put":"us/2","value":1}]`, 200, "permission_denied", ""},
 		{eu, "POST /v1/kv/orders", `[{"get":"eu/1"}]`, 200, "secret", "denied"},

@@ -99,10 +99,6 @@ func (x *serverCall) checkKeyPermission() error {
 
 // checkPrefixAccess returns an error unless the user may read or write all keys with x.Prefix.
 func (x *serverCall) checkPrefixAccess(action auth.Action, bucket string) error {
-	// A search examines the values of all keys, whatever the prefix, and its cursor may reveal one.
-	if x.IsSearch && !x.User.IsAllowed(action, bucket, "") {
-		return x.ForbiddenError("search bucket %s: that requires permission to read all of it", bucket)
-	}
 	if x.User.IsAllowed(action, bucket, x.Prefix) {
 		return nil
 	}

@@ -96,8 +96,6 @@ type Call struct {
 	Key    string
 	// Prefix is the key prefix of a listing, a watch or a delete by prefix.
 	Prefix string
-	// IsSearch is set if a listing queries a secondary index.
-	IsSearch bool
 	// BucketID identifies the generation of Bucket; see ring.BucketID. Keys and contexts belong to a
 	// generation. It is empty until the handler has opened the bucket.
 	BucketID string

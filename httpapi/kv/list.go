@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
@@ -28,8 +29,7 @@ type ListQuery struct {
 	hasLimit bool // the client has given a limit, which makes a count stop after one page
 }
 
-// ParseListQuery parses the parameters of Handlers.List. It sets c.Prefix and c.IsSearch, on which
-// authorization depends.
+// ParseListQuery parses the parameters of Handlers.List. It sets c.Prefix, on which authorization depends.
 func ParseListQuery(c *call.Call) ListQuery {
 	params := &c.Query
 	var query ListQuery
@@ -64,7 +64,6 @@ func ParseListQuery(c *call.Call) ListQuery {
 	}
 
 	c.Prefix = options.Prefix
-	c.IsSearch = options.By != ""
 	return query
 }
 
@@ -108,6 +107,7 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 	ctx, cancel := c.Context()
 	defer cancel()
 	options.Memory = &c.Memory
+	options.Confined = options.By != "" && !c.User.IsAllowed(auth.Read, c.Bucket, "")
 	if query.count {
 		return h.count(ctx, c, options, query.hasLimit)
 	}

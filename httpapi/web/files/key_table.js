@@ -172,7 +172,7 @@ function submitSearch(view) {
 function searchForm(view) {
   const { bucket, inputs, settings } = view
   const { fields, equalCount, hasRange, isSorted } = interpretInputs(view)
-  const indexes = mayRead(bucket, '') ? (settings.index ?? []) : []
+  const indexes = settings.index ?? []
   const methods = [['', 'Key'], ...indexes.map((index) => [keyFromText(index), `Index ${index}`])]
   const isOrderable = Boolean(settings.group || inputs.by)
   const showsRange = inputs.by ? hasRange : isOrderable

@@ -262,9 +262,11 @@ func testUserWithOnePrefix(c *console) {
 	c.switchUser("billing-eu", c.addUser("billing-eu", "write invoices/eu/"))
 	c.showsKeys("eu/1")
 	c.wantPages("Data")
-	if eval[bool](c.tab, "!!"+control("Find by")) {
-		c.t.Error("the page offers index queries, which need the whole bucket")
-	}
+	c.until("fetch('/v1/kv/invoices?by=total', { headers: { Authorization: 'Bearer " + c.adminPassword + "' } }).then((response) => response.ok)")
+	c.fill("Find by", "total")
+	c.press("Search")
+	c.shows("Sorted by total")
+	c.showsKeys("eu/1")
 	c.inspect("prefix-keys")
 
 	c.press("New key")
