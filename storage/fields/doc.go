@@ -12,8 +12,11 @@
 // of each field of an object whose value is true. A version has an entry for each combination of the values
 // of its fields. A later field without a value sorts first, and matches no condition.
 //
+// A Filter and a Selection apply the same paths, members and order to the objects that a read has returned.
+//
 // Files: fields.go (index definitions, and extracting values), members.go (arrays and sets), entries.go (the
 // entries of an object), limit.go (the limit on them), path.go (the syntax of a field), quote.go (names
 // that users must quote), encode.go (the order-preserving encoding), query.go (translating a query into ranges
-// of entries), and search.go (matching an object against those ranges).
+// of entries), search.go (matching an object against those ranges), filter.go and filter_parse.go (filters),
+// selection.go (selecting fields), and path_list.go (the paths that those two accept).
 package fields

@@ -76,12 +76,19 @@ func extractFields(object vclock.Object, indexes ...Index) (documents []map[stri
 		return mergeableFields(object, paths)
 	}
 	for i := range object.Siblings {
-		sibling := &object.Siblings[i]
-		if !sibling.Tombstone && api.IsJSON(sibling.ContentType) && api.CheckJSON(sibling.Value) == nil {
-			documents = append(documents, selectFields(sibling.Value, paths))
+		if doc := fieldsOf(&object.Siblings[i], paths); doc != nil {
+			documents = append(documents, doc)
 		}
 	}
 	return documents
+}
+
+// fieldsOf is selectFields for a version. It returns nil unless that is JSON.
+func fieldsOf(sibling *vclock.Sibling, paths []string) map[string]json.RawMessage {
+	if sibling.Tombstone || !api.IsJSON(sibling.ContentType) || api.CheckJSON(sibling.Value) != nil {
+		return nil
+	}
+	return selectFields(sibling.Value, paths)
 }
 
 // MayHaveFields reports whether the index entries of an object depend on its values.

@@ -57,16 +57,22 @@ func Unquote(index string) string {
 // CheckQuotes returns an error for the user if an index lacks the quotes that Quote adds.
 func CheckQuotes(index string) error {
 	for path := range strings.SplitSeq(index, ",") {
-		meant, advice := stripForeignSyntax(path)
-		if advice == "" {
-			continue
+		if err := checkPathQuotes(path); err != nil {
+			return fmt.Errorf("index %q: %w", index, err)
 		}
-		if meant != "" {
-			advice += fmt.Sprintf(": write %s instead of %s", meant, path)
-		}
-		return fmt.Errorf("index %q: %s; if the field really has this name, write %s", index, advice, quoteForeignSyntax(path))
 	}
 	return nil
+}
+
+func checkPathQuotes(path string) error {
+	meant, advice := stripForeignSyntax(path)
+	if advice == "" {
+		return nil
+	}
+	if meant != "" {
+		advice += fmt.Sprintf(": write %s instead of %s", meant, path)
+	}
+	return fmt.Errorf("%s; if the field really has this name, write %s", advice, quoteForeignSyntax(path))
 }
 
 // stripForeignSyntax returns the path that the user probably means. advice is "" if that is the same.
