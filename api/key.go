@@ -13,6 +13,10 @@ const NoContext = "none"
 // in a merge bucket. It requires that the key has a value, whatever its revision. No response has it.
 const Exists = "exists"
 
+// Partial takes the place of the context and of each version in a response with selected fields. No
+// request accepts it, because a write of such a value would erase the other fields.
+const Partial = "partial"
+
 // Object is the response to a request for one key. GET returns Values; PUT and DELETE return
 // Version.
 type Object struct {
@@ -84,6 +88,8 @@ type Page[T any] struct {
 	ResponseMeta
 	Keys   []T    `json:"keys"`
 	Cursor string `json:"cursor,omitempty"` // of the next page; "" = this is the last one
+	// Examined is how many keys were compared with the filter, if the listing has one.
+	Examined int `json:"examined,omitempty"`
 	// MissingPartitions lists, in a salvage, the partitions of this page that have no live and intact
 	// replica. Some or all of their keys are missing.
 	MissingPartitions []int `json:"missing_partitions,omitempty"`
@@ -101,6 +107,8 @@ type Page[T any] struct {
 type Count struct {
 	ResponseMeta
 	Count int64 `json:"count"`
+	// Examined is how many keys were compared with the filter, if the count has one.
+	Examined int `json:"examined,omitempty"`
 	// Cursor is set if there may be more keys. Repeat the request with it, and add the counts.
 	Cursor string `json:"cursor,omitempty"`
 	// Receipt is set if a Page of the same listing has one.

@@ -25,6 +25,8 @@ type Value struct {
 	Modified    time.Time
 	Expires     time.Time // zero = never
 	Version     string    // identifies the write
+	// Partial means that Data has only selected fields. Batches, restores and imports refuse such a value.
+	Partial bool
 }
 
 // Revision returns the revision of a version from a linearizable bucket, and 0 for any other.
@@ -60,6 +62,8 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 			err = json.Unmarshal(raw, &v.Expires)
 		case "version":
 			err = json.Unmarshal(raw, &v.Version)
+		case "partial":
+			err = json.Unmarshal(raw, &v.Partial)
 		}
 		if err != nil {
 			return fmt.Errorf("decode %s of a version: %w", name, err)
@@ -123,6 +127,9 @@ func AppendVersion(dst []byte, v Value) []byte {
 }
 
 func appendMetadata(dst []byte, v Value) []byte {
+	if v.Partial {
+		dst = append(dst, `"partial":true,`...)
+	}
 	dst = AppendString(append(dst, `"content_type":`...), v.ContentType)
 	if v.Expires.IsZero() {
 		return dst

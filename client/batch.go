@@ -153,6 +153,11 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 	r := c.newKeyRequest(http.MethodPost, bucket, "")
 	r.Path = strings.TrimSuffix(r.Path, "/")
 	r.Query.Del("ttl") // each operation has its own
+	if slices.ContainsFunc(operations, func(o api.Operation) bool { return o.Get }) {
+		if err := c.selectFields(r.Query); err != nil {
+			return nil, err
+		}
+	}
 	r.ReadOnly = true
 	r.Body = append(make([]byte, 0, estimateBatchBytes(operations)), '[')
 	for i, o := range operations {

@@ -194,6 +194,8 @@ func (s *objectScanner) version() (v api.Value) {
 			v.Expires = s.time()
 		case "version":
 			v.Version = s.text()
+		case "partial":
+			v.Partial = s.boolean()
 		default:
 			s.skipValue()
 		}

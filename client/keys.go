@@ -55,6 +55,12 @@ type Options struct {
 	// ReturnValue makes writes return the resulting versions. See also ErrResultExpired.
 	ReturnValue bool
 
+	// Where is a filter for listings, queries and counts, in JSON: {"city":"Paris","price":{"$lt":10}}.
+	Where string
+	// Fields cuts the values of gets, batches, listings and queries down to these paths: "name,address.city".
+	// Their context is then api.Partial, which writes refuse. The gets of a Session refuse it.
+	Fields string
+
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
 	// exist, or must still have this Object.Context. Otherwise nothing is written, and
 	// IsPreconditionFailed reports true for the error. "" is no condition, but the context of a
@@ -189,7 +195,23 @@ func (c *Client) Get(ctx context.Context, bucket, key string) (*api.Object, erro
 	if key == "" {
 		return nil, invalidArgument("the key is empty")
 	}
-	return c.sendKeyRequest(ctx, c.newKeyRequest(http.MethodGet, bucket, key))
+	r := c.newKeyRequest(http.MethodGet, bucket, key)
+	if err := c.selectFields(r.Query); err != nil {
+		return nil, err
+	}
+	return c.sendKeyRequest(ctx, r)
+}
+
+// selectFields adds Options.Fields to a request that gets keys by name.
+func (c *Client) selectFields(query url.Values) error {
+	switch {
+	case c.options.Where != "":
+		return unsupportedOptionError("a get", "Where", "leave it out, or use a listing")
+	case c.options.Fields != "" && c.session != nil:
+		return unsupportedOptionError("a get in a Session", "Fields", "read outside the session, whose next put would erase the other fields")
+	}
+	setUnlessEmpty(query, "fields", c.options.Fields)
+	return nil
 }
 
 // Put writes a value, byte for byte.

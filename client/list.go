@@ -17,8 +17,9 @@ import (
 // are all keys. A key that exists throughout the listing is yielded exactly once. An error ends the
 // sequence.
 //
-// List, Group and Find, and their forms for one page, honor the options R and Sloppy. They refuse
-// IfAbsent, IfMatch, Context, Once, ReturnValue and FullReceipt. Each page has its own time limit.
+// List, Group and Find, and their forms for one page, honor the options R, Sloppy and Where, and Fields if
+// they return values. They refuse IfAbsent, IfMatch, Context, Once, ReturnValue and FullReceipt. Each page
+// has its own time limit.
 func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[string, error] {
 	query := url.Values{}
 	setUnlessEmpty(query, "prefix", prefix)
@@ -207,6 +208,8 @@ func (c *Client) sendListing(ctx context.Context, bucket string, query url.Value
 	}
 	setUnlessEmpty(query, "cursor", cursor)
 	setUnlessEmpty(query, "r", c.options.R)
+	setUnlessEmpty(query, "where", c.options.Where)
+	setUnlessEmpty(query, "fields", c.options.Fields)
 	if c.options.Sloppy != nil {
 		query.Set("sloppy", strconv.FormatBool(*c.options.Sloppy))
 	}

@@ -27,6 +27,14 @@ func (o *Options) rejectSingleKeyOptions(call, advice string) error {
 	return nil
 }
 
+// rejectFilters returns an error if Where or Fields is set.
+func (o *Options) rejectFilters(call string) error {
+	if o.Where != "" || o.Fields != "" {
+		return unsupportedOptionError(call, "Where and Options.Fields", "leave them out; it reads whole values")
+	}
+	return nil
+}
+
 // rejectAll returns an error if any option is set.
 func (o *Options) rejectAll(call string) error {
 	if *o != (Options{}) {
@@ -66,7 +74,7 @@ func (o *Options) checkWatch(call string) error {
 	if o.Sloppy != nil {
 		return unsupportedOptionError(call, "Sloppy", "leave it out; a watch never reads from fallback replicas")
 	}
-	return o.checkListing(call)
+	return cmp.Or(o.checkListing(call), o.rejectFilters(call))
 }
 
 func (o *Options) checkLock() error {
@@ -79,7 +87,7 @@ func (o *Options) checkLock() error {
 	}
 	others := *o
 	others.Once = false // the writes of a lock always have an idempotency key
-	return others.rejectSingleKeyOptions(call, "leave it out")
+	return cmp.Or(others.rejectSingleKeyOptions(call, "leave it out"), o.rejectFilters(call))
 }
 
 func (o *Options) checkUpdate() error {
@@ -90,7 +98,7 @@ func (o *Options) checkUpdate() error {
 	case o.IfMatch != "":
 		return unsupportedOptionError("Update", "IfMatch", advice)
 	}
-	return nil
+	return o.rejectFilters("Update")
 }
 
 func (o *Options) checkTxn(call string) error {
@@ -111,7 +119,7 @@ func (o *Options) checkTxn(call string) error {
 	others := *o
 	others.Once = false // a transaction always has an idempotency key
 	others.ReturnValue = false
-	return others.rejectSingleKeyOptions(call, "leave it out; each key of a transaction has its own condition")
+	return cmp.Or(others.rejectSingleKeyOptions(call, "leave it out; each key of a transaction has its own condition"), o.rejectFilters(call))
 }
 
 func (o *Options) checkTransact() error {

@@ -38,7 +38,7 @@ import (
 // model in model_reference_test.go. Add new features of the data API to both files. The requests to
 // a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go,
 // restores under traffic in model_restore_test.go, and oversized keys in model_oversized_test.go.
-// The consumers of the change feed are in model_feed_test.go.
+// The consumers of the change feed are in model_feed_test.go, and filters in model_filter_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -124,6 +124,7 @@ type modelRun struct {
 	s          *simulation
 	seed       uint64
 	random     *rand.Rand
+	filters    *rand.Rand // takes the place of random during checkFilters
 	fault      modelFault
 	regions    modelRegions
 	autoRemove bool // for memberIsRemoved: no operator acts, and the member rejoins
@@ -168,6 +169,7 @@ func newModelRun(t *testing.T, s *simulation, seed uint64) *modelRun {
 		s:          s,
 		seed:       seed,
 		random:     rand.New(rand.NewPCG(seed, 0)),
+		filters:    rand.New(rand.NewPCG(seed, 1)),
 		fault:      faultOf(seed),
 		regions:    regionsOf(seed),
 		autoRemove: seed%16 == 7,
@@ -210,6 +212,7 @@ func (r *modelRun) run() {
 		}
 		r.avoidExpiry(bucket, modelMargin)
 		r.request(bucket, key)
+		r.checkFilters(bucket, key)
 		r.pollMirrors(bucket)
 		if i%50 == 49 {
 			r.checkMirrors()
@@ -1123,6 +1126,9 @@ func (r *modelRun) checkCount(bucket *modelBucket, query url.Values, want int) {
 // checkPage reads all pages of a listing, each from another node, and compares keys and values. It may
 // count them first, before the listing can repair a replica.
 func (r *modelRun) checkPage(bucket *modelBucket, query url.Values, want []string, ordered bool) {
+	if r.random == r.filters {
+		want = r.addFilter(bucket, query, want)
+	}
 	if r.random.IntN(2) == 0 {
 		r.checkCount(bucket, maps.Clone(query), len(want))
 	}

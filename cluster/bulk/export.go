@@ -42,6 +42,8 @@ var ErrSiblings = errors.New("concurrent versions")
 type ExportOptions struct {
 	Bucket     string
 	Prefix     string
+	Where      string // a filter in JSON; "" means all keys
+	Fields     string // paths, separated by commas, to which the values are cut down; Import refuses the result
 	Siblings   string // "" means AllSiblings
 	Level      string // consistency level; "" means CompleteLevel; must be "" with Salvage
 	Salvage    bool   // read all live replicas, without a quorum
@@ -86,6 +88,12 @@ func (e *Export) Progress() ExportProgress {
 // is bounded, because the nodes limit the size of each page. After a success, call CheckComplete.
 func (e *Export) Run(ctx context.Context, w io.Writer) error {
 	query := listQuery(e.options.Prefix, e.options.Level)
+	if e.options.Where != "" {
+		query.Set("where", e.options.Where)
+	}
+	if e.options.Fields != "" {
+		query.Set("fields", e.options.Fields)
+	}
 	if e.options.Salvage {
 		query.Set("salvage", "true")
 		e.engine.warnf("%s exports without a quorum: acknowledged writes may be missing, deleted keys may reappear, and writes that never took effect may be included", e.engine.Terms.Salvage)

@@ -33,6 +33,7 @@ type BatchQuery struct {
 	levels      consistencyLevels
 	fullReceipt bool // list each replica in the receipts
 	large       bool // the batch is a single restore, which may exceed the usual size limit
+	view        view // of the values that gets return
 }
 
 // ParseBatchQuery parses the parameters of Handlers.Batch.
@@ -42,6 +43,7 @@ func ParseBatchQuery(c *call.Call) BatchQuery {
 	c.ParseTimeout()
 	query.fullReceipt = c.Query.OneOf("receipt", "full") != ""
 	query.large = c.Query.Bool("large")
+	query.view.fields = parseFields(&c.Query)
 	return query
 }
 
@@ -115,7 +117,7 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	}
 
 	bookkeeping.Release() // the client may be slow
-	sendBatchResults(c, operations, query.fullReceipt)
+	sendBatchResults(c, operations, query.fullReceipt, query.view)
 	return nil
 }
 
@@ -293,7 +295,7 @@ func operationContentType(op *api.Operation) (string, error) {
 }
 
 // sendBatchResults sends the results in request order, and adds the operations to the audit log.
-func sendBatchResults(c *call.Call, operations *batch, fullReceipt bool) {
+func sendBatchResults(c *call.Call, operations *batch, fullReceipt bool, view view) {
 	size := len(operations.isRead) * typicalEntryBytes
 	for i := range operations.reads {
 		size += int(totalValueBytes(operations.reads[i].Result.Object))
@@ -311,7 +313,7 @@ func sendBatchResults(c *call.Call, operations *batch, fullReceipt bool) {
 			out.Buf = append(out.Buf, ',')
 		}
 		if isRead {
-			encodeBatchReadResult(c, &reads[0], fullReceipt)
+			encodeBatchReadResult(c, &reads[0], fullReceipt, view)
 			c.Hooks.AuditBatchOperation(reads[0].Key.Name, false, reads[0].Err)
 			reads = reads[1:]
 		} else {
@@ -328,7 +330,7 @@ func sendBatchResults(c *call.Call, operations *batch, fullReceipt bool) {
 
 // encodeBatchReadResult adds the result of a read to the response. It is the body of a GET, without
 // bucket and key.
-func encodeBatchReadResult(c *call.Call, read *quorum.Read, fullReceipt bool) {
+func encodeBatchReadResult(c *call.Call, read *quorum.Read, fullReceipt bool, view view) {
 	c.Key = read.Key.Name
 	err := read.Err
 	if err == nil && read.Result.Object.CountValues() == 0 {
@@ -346,9 +348,9 @@ func encodeBatchReadResult(c *call.Call, read *quorum.Read, fullReceipt bool) {
 
 	out := &c.Response
 	out.Buf = append(out.Buf, `{"status":200,"context":"`...)
-	out.Buf = c.Tokens.AppendEncoded(out.Buf, c.BucketID, c.Key, read.Result.Object.Context())
+	out.Buf = view.appendContext(out.Buf, c, c.Key, read.Result.Object)
 	out.Buf = append(out.Buf, '"')
-	writeValuesField(out, read.Result.Object, noPreview)
+	writeValuesField(out, read.Result.Object, view)
 	out.Buf = append(out.Buf, `,"receipt":`...)
 	out.Buf = appendReadReceipt(out.Buf, &read.Result.Receipt, fullReceipt)
 	out.Buf = append(out.Buf, '}')

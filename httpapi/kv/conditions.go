@@ -37,6 +37,9 @@ func decodeContext(c *call.Call, token string) (*vclock.Context, error) {
 	if token == api.Exists {
 		return nil, problem.Invalid("the context %q is a condition for writes: omit it from a read", token)
 	}
+	if token == api.Partial {
+		return nil, problem.Invalid("the context %q is from a read with fields, and writing that value would erase the other fields: read the key without fields, or send a PATCH without a context", token)
+	}
 	if len(token) > vclock.MaxToken {
 		return nil, problem.Invalid("a context may have at most %d bytes, but this one has %d", vclock.MaxToken, len(token))
 	}

@@ -32,6 +32,9 @@
 //	table.go          checking writes to DynamoDB tables
 //	read_only.go      rejecting writes in read-only mode
 //	content_type.go   content types of values
+//	filter.go         the parameters "where" and "fields"
+//	partial.go        the selected fields of values, in place of all
+//	view.go           choosing between whole values, previews and selected fields
 //	preview.go        the beginnings of values, in place of all their bytes
 //	encode.go         values and receipts as JSON
 package kv

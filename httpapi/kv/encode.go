@@ -92,7 +92,7 @@ func appendJSONLine(dst, value []byte) []byte {
 }
 
 // writeValuesField adds a comma and the "values" field with all siblings that are not tombstones.
-func writeValuesField(out *call.Response, object vclock.Object, preview previewSize) {
+func writeValuesField(out *call.Response, object vclock.Object, view view) {
 	out.Buf = append(out.Buf, `,"values":[`...)
 	needsComma := false
 	for i := range object.Siblings {
@@ -104,11 +104,7 @@ func writeValuesField(out *call.Response, object vclock.Object, preview previewS
 			out.Buf = append(out.Buf, ',')
 		}
 		needsComma = true
-		if preview == noPreview {
-			writeSibling(out, sibling)
-		} else {
-			writePreview(out, sibling, preview)
-		}
+		view.writeSibling(out, sibling)
 	}
 	out.Buf = append(out.Buf, ']')
 }
@@ -151,13 +147,7 @@ func writeValue(out *call.Response, encoding valueEncoding, value []byte) {
 
 // appendSiblingMetadata appends the fields that follow a value, and the closing brace.
 func appendSiblingMetadata(dst []byte, sibling *vclock.Sibling) []byte {
-	dst = append(dst, `,"content_type":`...)
-	dst = appendString(dst, sibling.ContentType)
-	dst = append(dst, `,"modified":"`...)
-	dst = appendTimestamp(dst, sibling.Time)
-	dst = append(dst, '"')
-	dst = appendExpiry(dst, sibling.Expiry)
-
+	dst = appendTypeAndTimes(dst, sibling.ContentType, sibling)
 	dst = append(dst, `,"version":"`...)
 	if sibling.Dot.Actor == vclock.Register {
 		dst = strconv.AppendUint(dst, sibling.Time, 10) // the revision
@@ -165,6 +155,16 @@ func appendSiblingMetadata(dst []byte, sibling *vclock.Sibling) []byte {
 		dst = appendDot(dst, sibling.Dot)
 	}
 	return append(dst, `"}`...)
+}
+
+// appendTypeAndTimes appends the fields "content_type", "modified" and "expires".
+func appendTypeAndTimes(dst []byte, contentType string, sibling *vclock.Sibling) []byte {
+	dst = append(dst, `,"content_type":`...)
+	dst = appendString(dst, contentType)
+	dst = append(dst, `,"modified":"`...)
+	dst = appendTimestamp(dst, sibling.Time)
+	dst = append(dst, '"')
+	return appendExpiry(dst, sibling.Expiry)
 }
 
 // appendExpiry appends the "expires" field, unless expiry is 0.

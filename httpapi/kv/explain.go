@@ -73,7 +73,7 @@ func sendExplanation(c *call.Call, explanation *quorum.Explanation, preview prev
 		}
 		state := &explanation.Replicas[i]
 		out.Buf = appendUnclosedJSON(out.Buf, formatReplicaState(state))
-		writeValuesField(out, state.Object, preview)
+		writeValuesField(out, state.Object, view{preview: preview})
 		out.Buf = append(out.Buf, '}')
 	}
 	out.Buf = append(out.Buf, "]}\n"...)

@@ -22,6 +22,8 @@ type ExportQuery struct {
 	level    request.Level
 	siblings string
 	salvage  bool
+	where    string
+	fields   string
 }
 
 // ParseExportQuery parses the parameters of Handlers.Export. It sets c.Prefix, on which authorization
@@ -33,6 +35,12 @@ func ParseExportQuery(c *call.Call) ExportQuery {
 		level:    parseReadLevel(&c.Query),
 		siblings: c.Query.OneOf("siblings", bulk.AllSiblings, bulk.NewestSibling, bulk.FailOnSiblings),
 		salvage:  c.Query.Bool("salvage"),
+	}
+	if parseWhere(&c.Query) != nil {
+		query.where = c.Query.String("where")
+	}
+	if parseFields(&c.Query) != nil {
+		query.fields = c.Query.String("fields")
 	}
 	if query.salvage && query.level != request.Unset {
 		c.Query.RecordError(problem.Invalid("salvage=true reads without a quorum: omit r and consistency"))
@@ -107,6 +115,8 @@ func exportKeys(ctx context.Context, c *call.Call, engine bulk.Engine, query Exp
 	export := engine.NewExport(bulk.ExportOptions{
 		Bucket:   c.Bucket,
 		Prefix:   c.Prefix,
+		Where:    query.where,
+		Fields:   query.fields,
 		Siblings: query.siblings,
 		Level:    query.level.String(),
 		Salvage:  query.salvage,

@@ -88,8 +88,15 @@ func sendReadResult(c *call.Call, query *KeyQuery, result *quorum.ReadResult) er
 	}
 
 	etag, token := setObjectHeaders(c, result.Object, valueCount)
+	isUnchanged := etagMatches(c.Request.Header["If-None-Match"], etag)
+	if query.view.fields != nil {
+		// A script that copied a missing header would send none, and so make a blind write.
+		token = api.Partial
+		c.Response.Header().Set("Rondo-Context", token)
+		c.Response.Header().Set("Etag", `"`+token+`"`) // never matches, because it is the same for all values
+	}
 	switch {
-	case etagMatches(c.Request.Header["If-None-Match"], etag):
+	case isUnchanged:
 		c.Response.Status = http.StatusNotModified
 		c.Response.SendHeader()
 	case query.raw:
@@ -152,7 +159,7 @@ func sendObject(c *call.Call, result *quorum.ReadResult, token string, query *Ke
 	out.BeginJSON(http.StatusOK)
 	out.SendWithLength(totalValueBytes(result.Object), func() {
 		out.Buf = appendKeyFields(out.Buf[:0], c.Bucket, c.Key, token)
-		writeValuesField(out, result.Object, query.preview)
+		writeValuesField(out, result.Object, query.view)
 		out.Buf = append(out.Buf, `,"receipt":`...)
 		out.Buf = appendReadReceipt(out.Buf, &result.Receipt, query.fullReceipt)
 		out.Buf = append(out.Buf, "}\n"...)

@@ -23,7 +23,7 @@ import (
 type ListQuery struct {
 	options quorum.ListOptions
 	sloppy  quorum.BoolOverride // only "false" is supported
-	preview previewSize
+	view    view
 
 	count    bool // respond with the number of keys instead of the keys
 	hasLimit bool // the client has given a limit, which makes a count stop after one page
@@ -53,9 +53,13 @@ func ParseListQuery(c *call.Call) ListQuery {
 	options.Values = params.Bool("values")
 	options.Salvage = params.Bool("salvage")
 	parseSectors(params, options)
-	query.preview = parsePreview(params)
-	if query.preview != noPreview && !options.Values {
-		params.RecordError(problem.Invalid("preview shortens values, but this listing has none: add values=true"))
+	options.Where = parseWhere(params)
+	query.view = parseView(params)
+	if query.view != wholeValues && !options.Values {
+		params.RecordError(problem.Invalid("preview and fields shorten values, but this listing has none: add values=true"))
+	}
+	if options.BySector && (options.Where != nil || query.view.fields != nil) {
+		params.RecordError(problem.Invalid("sectors and subsectors describe all keys and their whole values: omit where and fields"))
 	}
 	query.count = params.Bool("count")
 	query.hasLimit = params.Has("limit")
@@ -118,11 +122,11 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 	if err := c.Reserve(int64(page.Size)); err != nil {
 		return err
 	}
-	sendPage(c, &page, options.Values, query.preview)
+	sendPage(c, &page, &options, query.view)
 	return nil
 }
 
-// maxCountedKeys is the number of keys after which a count returns a cursor, which bounds its memory.
+// maxCountedKeys is the number of keys after which a count returns a cursor, which bounds its memory and work.
 const maxCountedKeys = 100_000
 
 // count responds with the number of keys on consecutive pages, and the cursor of the last one. It begins
@@ -145,7 +149,7 @@ func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListO
 		for _, key := range page.Keys {
 			seen[maphash.String(seed, key)] = true
 		}
-		mayContinue := !onlyOnePage && len(seen) < maxCountedKeys && time.Until(deadline) > reserve
+		mayContinue := !onlyOnePage && max(len(seen), page.Examined) < maxCountedKeys && time.Until(deadline) > reserve
 		if page.Cursor == "" || !mayContinue {
 			break
 		}
@@ -157,19 +161,20 @@ func (h *Handlers) count(ctx context.Context, c *call.Call, options quorum.ListO
 		if page.Receipt != nil && next.Receipt != nil {
 			quorum.CombineReceipts(next.Receipt, page.Receipt)
 		}
+		next.Examined += page.Examined
 		page = next
 	}
 
 	out := &c.Response
 	out.BeginJSON(http.StatusOK)
 	out.Buf = fmt.Appendf(out.Buf[:0], `{"count":%d`, len(seen))
-	finishPage(c, &page)
+	finishPage(c, &page, &options)
 	return nil
 }
 
 // sendPage sends a page of a listing. A large page with values is streamed, without a Content-Length.
-func sendPage(c *call.Call, page *quorum.ListPage, withValues bool, preview previewSize) {
-	if withValues && preview == noPreview {
+func sendPage(c *call.Call, page *quorum.ListPage, options *quorum.ListOptions, view view) {
+	if options.Values && view == wholeValues {
 		c.ExpectResponse(page.Size + len(page.Keys)*typicalEntryBytes)
 	}
 	out := &c.Response
@@ -179,20 +184,23 @@ func sendPage(c *call.Call, page *quorum.ListPage, withValues bool, preview prev
 		if i > 0 {
 			out.Buf = append(out.Buf, ',')
 		}
-		if !withValues {
+		if !options.Values {
 			out.Buf = api.AppendKey(out.Buf, key)
 			continue
 		}
-		encodeListEntry(c, key, page.Objects[i], preview)
+		encodeListEntry(c, key, page.Objects[i], view)
 		out.FlushIfLarge()
 	}
 	out.Buf = append(out.Buf, ']')
-	finishPage(c, page)
+	finishPage(c, page, options)
 }
 
 // finishPage sends the fields that follow the keys or their count.
-func finishPage(c *call.Call, page *quorum.ListPage) {
+func finishPage(c *call.Call, page *quorum.ListPage, options *quorum.ListOptions) {
 	out := &c.Response
+	if options.Where != nil {
+		out.Buf = appendInt(out.Buf, `,"examined":`, page.Examined)
+	}
 	if page.Cursor != "" {
 		out.Buf = append(out.Buf, `,"cursor":`...)
 		out.Buf = appendString(out.Buf, page.Cursor)
@@ -224,13 +232,13 @@ func appendInts(dst []byte, prefix string, numbers []int) []byte {
 }
 
 // encodeListEntry adds a JSON object with a key, its context and its values to the response.
-func encodeListEntry(c *call.Call, key string, object vclock.Object, preview previewSize) {
+func encodeListEntry(c *call.Call, key string, object vclock.Object, view view) {
 	out := &c.Response
 	out.Buf = append(out.Buf, `{"key":`...)
 	out.Buf = api.AppendKey(out.Buf, key)
 	out.Buf = append(out.Buf, `,"context":"`...)
-	out.Buf = c.Tokens.AppendEncoded(out.Buf, c.BucketID, key, object.Context())
+	out.Buf = view.appendContext(out.Buf, c, key, object)
 	out.Buf = append(out.Buf, '"')
-	writeValuesField(out, object, preview)
+	writeValuesField(out, object, view)
 	out.Buf = append(out.Buf, '}')
 }

@@ -180,7 +180,7 @@ func sendWriteResult(c *call.Call, query *KeyQuery, value *request.Value, result
 	if result.ResultExpired {
 		out.Buf = append(out.Buf, `,"result_expired":true`...)
 	} else if query.returnValue {
-		writeValuesField(out, result.Object, noPreview)
+		writeValuesField(out, result.Object, wholeValues)
 	}
 	out.Buf = append(out.Buf, `,"receipt":`...)
 	out.Buf = appendWriteReceipt(out.Buf, &result.Receipt, query.fullReceipt)

@@ -17,7 +17,7 @@ import (
 const neverExpires time.Duration = -1
 
 // KeyQuery holds the parameters of a request on one key. Reads and writes accept the same ones,
-// except for "wait", "preview" and "expires", and ignore those that do not apply to them.
+// except for "wait", "preview", "fields" and "expires", and ignore those that do not apply to them.
 type KeyQuery struct {
 	levels      consistencyLevels
 	context     string        // token from the "context" parameter
@@ -27,19 +27,22 @@ type KeyQuery struct {
 	ttl         time.Duration // 0 means the bucket's default
 	expiry      uint64        // replaces ttl with a time in nanoseconds since 1970, unless it is 0
 	wait        time.Duration // how long a long poll waits for a change; 0 means no long poll
-	preview     previewSize
+	view        view
 }
 
 // ParseReadQuery parses the parameters of Handlers.Get.
 func ParseReadQuery(c *call.Call) KeyQuery {
 	query := ParseWriteQuery(c)
 	query.wait = c.Query.Timeout("wait")
-	query.preview = parsePreview(&c.Query)
+	query.view = parseView(&c.Query)
 	if query.raw {
 		c.RefusePretty("raw=true, which returns the exact bytes of a value")
 	}
-	if query.raw && query.preview != noPreview {
+	if query.raw && query.view.preview != noPreview {
 		c.Query.RecordError(problem.Invalid("preview does not work with raw=true: send a Range header to read a part of a raw value"))
+	}
+	if query.view.fields != nil && (query.raw || query.wait > 0) {
+		c.Query.RecordError(problem.Invalid("fields returns a partial value, which has no ETag to wait for, and must not pass for the stored one: omit raw and wait"))
 	}
 	return query
 }

@@ -318,7 +318,7 @@ func (s *watchStream) sendKey(key string, object vclock.Object) {
 
 	s.sentSinceToken = true
 	s.beginLine()
-	encodeListEntry(s.call, key, object, noPreview)
+	encodeListEntry(s.call, key, object, wholeValues)
 	s.endLine()
 }
 

@@ -70,7 +70,7 @@ func writeLoggedTransaction(out *call.Response, writes []txn.LoggedWrite, withVa
 		out.Buf = api.AppendKey(append(out.Buf, `,"key":`...), write.Key.Name)
 		out.Buf = fmt.Appendf(out.Buf, `,"generation":%d,"revision":"%d"`, generation, write.Object.MaxTime())
 		if withValues {
-			writeValuesField(out, write.Object, noPreview)
+			writeValuesField(out, write.Object, wholeValues)
 		}
 		out.Buf = append(out.Buf, '}')
 		out.FlushIfLarge()

@@ -35,6 +35,7 @@ from ._model import (
     Receipt,
     TxnResult,
     Version,
+    Where,
     WriteResult,
 )
 from ._operations import Check, Delete, Get, Operation, Patch, Put, Txn
@@ -75,5 +76,6 @@ __all__ = [
     "Txn",
     "TxnResult",
     "Version",
+    "Where",
     "WriteResult",
 ]

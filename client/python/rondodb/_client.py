@@ -47,6 +47,7 @@ from ._model import (
     Page,
     TxnResult,
     Unset,
+    Where,
     WriteResult,
     for_rewrite,
 )
@@ -75,6 +76,7 @@ from ._wire import (
     decode_entry,
     decode_write,
     encode_duration,
+    encode_fields,
     encode_json,
     encode_ttl,
     is_revision,
@@ -200,6 +202,7 @@ class AsyncClient:
         bucket: str,
         key: Key,
         *,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
         context: str | Unset = UNSET,
@@ -208,12 +211,15 @@ class AsyncClient:
         """Read a key with all its versions. A missing key has none, which is not an error.
 
         Args:
+            fields: Return only these paths of each value. Writes refuse the context of the result.
+                A session refuses this option.
             r: How many replicas must respond.
             sloppy: Whether fallback replicas may stand in for those that are down.
             context: Return a state at least as new as the result that had this context.
             full_receipt: Add each replica's result to the receipt.
         """
         request = key_request("GET", bucket, key, r=r, **_parameters(sloppy, full_receipt))
+        request.query |= self._selection(fields)
         set_header(request, "Rondo-Context", self._context(bucket, key, context, "GET"))
         try:
             document = await self._send(request)
@@ -369,11 +375,20 @@ class AsyncClient:
                 await db._retry_or_raise(tries, refusal)
 
     async def list(
-        self, bucket: str, prefix: Key = "", *, r: Level | None = None, sloppy: bool | None = None
+        self,
+        bucket: str,
+        prefix: Key = "",
+        *,
+        where: Where | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
     ) -> AsyncGenerator[str, None]:
-        """Yield the keys that begin with prefix, in no particular order."""
+        """Yield the keys that begin with prefix, in no particular order.
+
+        where is a filter on their values, such as {"city": "Paris", "price": {"$lt": 10}}.
+        """
         query = {"prefix": key_text(prefix) or None, "r": r, "sloppy": sloppy}
-        async for found in paginate(self._cluster, bucket, query):
+        async for found in paginate(self._cluster, bucket, query | self._filter(where)):
             yield found.key
 
     def group(
@@ -385,15 +400,18 @@ class AsyncClient:
         end: Key | None = None,
         reverse: bool = False,
         limit: int | None = None,
+        where: Where | None = None,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> AsyncGenerator[Entry, None]:
         """Yield the entries of one key group in order. The prefix must contain its delimiter.
 
         start is inclusive and end exclusive. Both apply to the part of the key after the prefix.
+        See list for where, and get for fields.
         """
         query = {"prefix": key_text(prefix)} | _range(start, end, reverse, r, sloppy)
-        return paginate(self._cluster, bucket, query, limit)
+        return paginate(self._cluster, bucket, query | self._filter(where, fields), limit)
 
     def find(
         self,
@@ -405,6 +423,8 @@ class AsyncClient:
         end: str | float | None = None,
         reverse: bool = False,
         limit: int | None = None,
+        where: Where | None = None,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> AsyncGenerator[Entry, None]:
@@ -415,9 +435,10 @@ class AsyncClient:
             equals: The values of its leading fields.
             prefix: Selects only the keys that begin with it. It does not apply to a field.
             start, end: An inclusive and an exclusive bound for the next field.
+            where, fields: See list and get.
         """
         query = _index_query(by, equals, prefix) | _range(start, end, reverse, r, sloppy)
-        return paginate(self._cluster, bucket, query, limit)
+        return paginate(self._cluster, bucket, query | self._filter(where, fields), limit)
 
     async def count(
         self,
@@ -428,6 +449,7 @@ class AsyncClient:
         equals: str | float | tuple[str | float, ...] | Unset = UNSET,
         start: Key | float | None = None,
         end: Key | float | None = None,
+        where: Where | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> int:
@@ -443,7 +465,7 @@ class AsyncClient:
         if equals is UNSET:
             equals = ()
         query = _index_query(by, equals if isinstance(equals, tuple) else (equals,), prefix)
-        query |= _bounds(start, end)
+        query |= _bounds(start, end) | self._filter(where)
         return await count_keys(self._cluster, bucket, query | {"r": r, "sloppy": sloppy})
 
     async def list_page(
@@ -453,6 +475,8 @@ class AsyncClient:
         *,
         limit: int = 100,
         cursor: str | None = None,
+        where: Where | None = None,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Page:
@@ -461,8 +485,10 @@ class AsyncClient:
         Args:
             limit: The size of the page, at most 1,000.
             cursor: That of the previous page, or None for the first.
+            where, fields: See list and get.
         """
         query = {"prefix": key_text(prefix) or None, "values": True, "r": r, "sloppy": sloppy}
+        query |= self._filter(where, fields)
         return await read_page(self._cluster, bucket, query, limit, cursor)
 
     async def group_page(
@@ -475,11 +501,14 @@ class AsyncClient:
         reverse: bool = False,
         limit: int = 100,
         cursor: str | None = None,
+        where: Where | None = None,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Page:
         """Return one page of what group yields. See list_page."""
         query = {"prefix": key_text(prefix)} | _range(start, end, reverse, r, sloppy)
+        query |= self._filter(where, fields)
         return await read_page(self._cluster, bucket, query, limit, cursor)
 
     async def find_page(
@@ -493,11 +522,14 @@ class AsyncClient:
         reverse: bool = False,
         limit: int = 100,
         cursor: str | None = None,
+        where: Where | None = None,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Page:
         """Return one page of what find yields. See list_page."""
         query = _index_query(by, equals, prefix) | _range(start, end, reverse, r, sloppy)
+        query |= self._filter(where, fields)
         return await read_page(self._cluster, bucket, query, limit, cursor)
 
     async def batch(
@@ -505,6 +537,7 @@ class AsyncClient:
         bucket: str,
         operations: Iterable[Operation],
         *,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         w: Level | None = None,
         dw: Level | None = None,
@@ -515,7 +548,7 @@ class AsyncClient:
 
         It is not a transaction, so check every result. An error that is raised applies to all.
         """
-        query = {"r": r, "w": w, "dw": dw} | _parameters(sloppy, full_receipt)
+        query = {"r": r, "w": w, "dw": dw} | _parameters(sloppy, full_receipt) | self._selection(fields)
         wanted = list(operations)
         if not wanted:
             return []
@@ -543,6 +576,7 @@ class AsyncClient:
         bucket: str,
         keys: Iterable[Key],
         *,
+        fields: Sequence[str] | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Entries:
@@ -554,7 +588,7 @@ class AsyncClient:
         found = {}
         db = self._begin_call()
         while part := pending[:_MAX_BATCH]:
-            results = await db.batch(bucket, map(Get, part), r=r, sloppy=sloppy)
+            results = await db.batch(bucket, map(Get, part), fields=fields, r=r, sloppy=sloppy)
             has_progress = any(isinstance(result, Entry) for result in results)
             for key, result in zip(part, results):
                 if isinstance(result, Entry):
@@ -822,6 +856,19 @@ class AsyncClient:
         if explicit is not UNSET or self._session is None:
             return condition("context", explicit)
         return self._session.context(bucket, key, method)
+
+    def _filter(self, where: Where | None, fields: Sequence[str] | None = None) -> dict[str, Any]:
+        """Return the parameters for the options of a listing."""
+        encoded = None if where is None else self._encoder.encode(where, "application/json")[0]
+        return {"where": encoded, "fields": encode_fields(fields)}
+
+    def _selection(self, fields: Sequence[str] | None) -> dict[str, Any]:
+        """Return the parameter for the option of a get or a batch."""
+        if fields is not None and self._session:
+            raise InvalidArgumentError(
+                "the next put of a session would erase the other fields: use fields outside it"
+            )
+        return {"fields": encode_fields(fields)}
 
     def _operation_context(self, bucket: str, operation: Operation) -> str | None:
         method = "PUT"  # a delete gets the same context

@@ -36,7 +36,7 @@ async def read_page(
         entries = [decode_entry(bucket, decode_key(found["key"]), found) for found in page["keys"]]
     else:
         entries = [Entry(bucket, decode_key(key), "") for key in page["keys"]]
-    return Page(entries, page.get("cursor") or None)
+    return Page(entries, page.get("cursor") or None, page.get("examined", 0))
 
 
 async def paginate(

@@ -20,6 +20,9 @@ Level: TypeAlias = int | Literal["one", "local", "quorum", "each", "all"]
 Duration: TypeAlias = float | timedelta
 """A number stands for seconds."""
 
+Where: TypeAlias = dict[str, Any]
+"""A filter on the values of a listing, such as {"price": {"$lt": 10}}."""
+
 NO_CONTEXT: Final = "none"
 """The context of a key that was never written. As a condition, the key must not exist."""
 
@@ -163,10 +166,12 @@ class Page:
 
     Attributes:
         cursor: Pass it to the same call to get the next page. The last page has None.
+        examined: How many keys were compared with the filter, if there is one.
     """
 
     entries: list[Entry]
     cursor: str | None
+    examined: int = 0
 
 
 @dataclass

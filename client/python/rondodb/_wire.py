@@ -5,6 +5,7 @@ import json
 import math
 import re
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from typing import Any
@@ -94,6 +95,12 @@ def encode_ttl(ttl: Duration | None) -> str | None:
     if not duration >= 1:
         raise InvalidArgumentError(f"ttl is {ttl}: use at least 1 s, or math.inf for no expiry")
     return "0" if duration == math.inf else encode_duration(duration)
+
+
+def encode_fields(paths: Sequence[str] | None) -> str | None:
+    if isinstance(paths, str):
+        raise InvalidArgumentError("fields is one string: pass a list of paths")
+    return None if paths is None else ",".join(paths)
 
 
 def condition(name: str, value: str | Unset) -> str | None:

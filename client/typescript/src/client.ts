@@ -19,15 +19,16 @@ import type {
   Config,
   CountOptions,
   DeleteOptions,
+  FieldOptions,
   FindOptions,
   GetAllOptions,
   GetOptions,
   GroupOptions,
+  ListOptions,
   LockOptions,
   PageOptions,
   PatchOptions,
   PutOptions,
-  ReadOptions,
   UpdateOptions,
   WatchOptions,
 } from "./options.js";
@@ -91,6 +92,7 @@ export class Client {
   /** Reads a key with all its versions. A key that does not exist has none, which is not an error. */
   async get<T = unknown>(bucket: string, key: Key, options: GetOptions = {}): Promise<ReadResult<T>> {
     checkOptions(options, SUPPORTED.get);
+    this.#checkFields(options);
     return this.#read(this.#newCall(options), bucket, key, options);
   }
 
@@ -160,7 +162,7 @@ export class Client {
   }
 
   /** Yields the keys that begin with a prefix, in no particular order. Without one, those are all keys. */
-  async *list(bucket: string, ...rest: [prefix?: Key, options?: ReadOptions]): AsyncGenerator<string, void> {
+  async *list(bucket: string, ...rest: [prefix?: Key, options?: ListOptions]): AsyncGenerator<string, void> {
     const [prefix, options] = prefixAndOptions(rest);
     checkOptions(options, SUPPORTED.list);
     yield* listKeys(this.#transport, { ...options, bucket, query: prefixQuery(prefix) });
@@ -364,6 +366,10 @@ export class Client {
     return this.#transport.newCall(signal);
   }
 
+  #checkFields({ fields }: FieldOptions): void {
+    if (fields && this.#session) throw invalidArgument('the next put of a session would erase the other fields: use "fields" outside it');
+  }
+
   #newLock(bucket: string, key: Key, options: LockOptions): Lock {
     checkOptions(options, SUPPORTED.lock);
     const { value = new Uint8Array(), ttlMs } = options;
@@ -435,6 +441,7 @@ export class Client {
   }
 
   async #batch<T>(call: Call, bucket: string, operations: readonly Operation[], options: BatchOptions): Promise<BatchResult<T>[]> {
+    this.#checkFields(options);
     const prepared = operations.map((fields) => new PreparedOperation(bucket, fields));
     for (const operation of prepared) operation.context ??= this.#session?.context(operation.target, operation.action);
     const results = await runBatch<T>(this.#transport, call, bucket, prepared, options);

@@ -2,7 +2,7 @@ import { checkBucket, escapeKey, prefixQuery } from "./encoding.js";
 import { decodeKey, Entry, type Key, type Receipt, type WireEntry, type WireKey } from "./entry.js";
 import { invalidArgument } from "./errors.js";
 import { StoredNumber } from "./numbers.js";
-import { type CountOptions, type IndexValue, queryOf, type ReadOptions } from "./options.js";
+import { type CountOptions, type FieldOptions, type IndexValue, type ListOptions, queryOf } from "./options.js";
 import type { Reply, Transport } from "./transport.js";
 
 const KEYS_PER_PAGE = 1000;
@@ -14,9 +14,11 @@ export interface Page<T = unknown> {
   entries: Entry<T>[];
   /** Pass it to the same call to get the next page. The last page has none. */
   cursor: string | undefined;
+  /** With the option `where`: how many keys were compared with it. */
+  examined?: number;
 }
 
-export interface Listing extends ReadOptions {
+export interface Listing extends ListOptions, FieldOptions {
   bucket: string;
   /** The parameters that select the keys, each preceded by "&". */
   query: string;
@@ -29,6 +31,7 @@ export interface Listing extends ReadOptions {
 interface WirePage<Element> {
   keys: Element[];
   cursor?: string;
+  examined?: number;
   /** Only sorted pages have one. */
   receipt?: Receipt;
 }
@@ -49,7 +52,8 @@ export async function* listEntries<T>(transport: Transport, listing: Listing): A
 
 export async function listPage<T>(transport: Transport, listing: Listing): Promise<Page<T>> {
   const page = await readPage<WireListed>(transport, withValues(listing), listing.limit ?? DEFAULT_PAGE_SIZE, listing.cursor);
-  return { entries: entriesOf<T>(listing, page), cursor: page.body.cursor };
+  const { cursor, examined } = page.body;
+  return { entries: entriesOf<T>(listing, page), cursor, ...(examined !== undefined && { examined }) };
 }
 
 /** Adds up the counts of all parts of a listing. */

@@ -1,5 +1,8 @@
+import { escapeKey } from "./encoding.js";
 import type { Key } from "./entry.js";
 import { invalidArgument, type RondoError } from "./errors.js";
+import { writeNumber } from "./numbers.js";
+import { encodeValue, JSON_TYPE } from "./values.js";
 
 export interface Config {
   /**
@@ -42,7 +45,17 @@ export interface ReadOptions extends CallOptions {
   sloppy?: boolean;
 }
 
-export interface GetAllOptions extends ReadOptions {
+export interface ListOptions extends ReadOptions {
+  /** A filter on the values, such as { city: "Paris", price: { $lt: 10 } }. It may contain bigints. */
+  where?: Readonly<Record<string, unknown>>;
+}
+
+export interface FieldOptions {
+  /** Returns only these paths of each value. Writes refuse the context of the result, and the gets of a session this option. */
+  fields?: readonly string[];
+}
+
+export interface GetAllOptions extends ReadOptions, FieldOptions {
   /** Adds each replica's result to the receipt. */
   fullReceipt?: boolean;
 }
@@ -64,7 +77,7 @@ export interface CommitOptions extends CallOptions {
   returnValue?: boolean;
 }
 
-export interface DeleteOptions extends Omit<BatchOptions, "r">, CommitOptions {
+export interface DeleteOptions extends Omit<BatchOptions, "r" | "fields">, CommitOptions {
   /** The write replaces exactly the versions that this context covers. Without one, it replaces all. */
   context?: string;
   /** Linearizable buckets: the key must not exist. */
@@ -88,7 +101,7 @@ export type PatchOptions = Omit<PutOptions, "contentType">;
 
 export interface UpdateOptions extends ReadOptions, Omit<PutOptions, "context" | "ifAbsent" | "ifMatch"> {}
 
-interface RangeOptions<Bound> extends ReadOptions {
+interface RangeOptions<Bound> extends ListOptions, FieldOptions {
   /** The lower bound, inclusive. */
   from?: Bound;
   /** The upper bound, exclusive. */
@@ -110,14 +123,14 @@ export interface FindOptions extends RangeOptions<IndexValue> {
   prefix?: Key;
 }
 
-export interface CountOptions extends Omit<RangeOptions<Key | IndexValue>, "reverse" | "limit">, Pick<FindOptions, "is"> {
+export interface CountOptions extends Omit<RangeOptions<Key | IndexValue>, "reverse" | "limit" | "fields">, Pick<FindOptions, "is"> {
   /** As for `list`, `find` or, with bounds, for `group`. */
   prefix?: Key;
   /** A secondary index, as for `find`. */
   by?: string;
 }
 
-export interface PageOptions extends ReadOptions {
+export interface PageOptions extends ListOptions, FieldOptions {
   /** The size of the page: at most 1,000, and 100 by default. */
   limit?: number;
   /** That of the previous page. Leave it out for the first. */
@@ -169,7 +182,8 @@ export interface BucketConfig {
 }
 
 const READ = ["signal", "r", "sloppy"];
-const RANGE = [...READ, "from", "to", "reverse", "limit"];
+const LIST = [...READ, "where"];
+const RANGE = [...LIST, "fields", "from", "to", "reverse", "limit"];
 const WRITE = ["signal", "w", "dw", "sloppy", "fullReceipt", "returnValue", "once"];
 const CONDITIONS = ["context", "ifAbsent", "ifMatch"];
 
@@ -178,20 +192,20 @@ export const SUPPORTED = {
   config: ["timeoutMs", "maxInFlight", "user", "password", "ca", "plainHttp", "fetch"],
   bucket: ["consistency", "resolve", "ttlMs", "group", "index", "n", "r", "w", "dw", "sloppy", "backup", "keepChangesMs"],
   call: ["signal"],
-  get: [...READ, "fullReceipt", "context"],
-  getAll: [...READ, "fullReceipt"],
+  get: [...READ, "fields", "fullReceipt", "context"],
+  getAll: [...READ, "fields", "fullReceipt"],
   put: [...WRITE, ...CONDITIONS, "ttlMs", "contentType"],
   patch: [...WRITE, ...CONDITIONS, "ttlMs"],
   delete: [...WRITE, ...CONDITIONS],
   update: [...WRITE, "r", "ttlMs", "contentType"],
-  list: READ,
+  list: LIST,
   group: RANGE,
   find: [...RANGE, "prefix", "is"],
-  count: [...READ, "prefix", "by", "is", "from", "to"],
-  listPage: [...READ, "limit", "cursor"],
+  count: [...LIST, "prefix", "by", "is", "from", "to"],
+  listPage: [...LIST, "fields", "limit", "cursor"],
   groupPage: [...RANGE, "cursor"],
   findPage: [...RANGE, "prefix", "is", "cursor"],
-  batch: [...READ, "w", "dw", "fullReceipt"],
+  batch: [...READ, "fields", "w", "dw", "fullReceipt"],
   commit: ["signal", "returnValue"],
   watch: ["signal", "r", "onError", "onReady"],
   changes: ["signal", "r", "onError", "since", "onReset"],
@@ -223,7 +237,7 @@ function isSignal(value: object): boolean {
 }
 
 /** Returns the query parameters for the options that have one, each preceded by "&". */
-export function queryOf(options: UpdateOptions): string {
+export function queryOf(options: UpdateOptions & ListOptions & FieldOptions): string {
   let query = "";
   for (const name of ["r", "w", "dw", "sloppy"] as const) {
     const value = options[name];
@@ -232,6 +246,12 @@ export function queryOf(options: UpdateOptions): string {
   if (options.ttlMs !== undefined) query += `&ttl=${encodeTtl(options.ttlMs)}`;
   if (options.fullReceipt) query += "&receipt=full";
   if (options.returnValue) query += "&return=value";
+  // An unset variable must not remove the filter, so undefined is refused.
+  if ("where" in options) query += `&where=${escapeKey(encodeValue(options.where, JSON_TYPE, writeNumber).body)}`;
+  if (options.fields !== undefined) {
+    if (!Array.isArray(options.fields)) throw invalidArgument('"fields" must be an array of paths, as in ["name", "address.city"]');
+    query += `&fields=${escapeKey(options.fields.join(","))}`;
+  }
   return query;
 }
 

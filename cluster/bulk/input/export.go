@@ -81,6 +81,8 @@ func (r *Reader) knownFields(object []byte, known []string) (map[string][]byte, 
 	for name, raw := range api.ObjectFields(object) {
 		holdsData := name == "value" || name == "base64" || name == "values"
 		switch {
+		case name == "partial":
+			return nil, errors.New(`the field "partial" marks a value with only some of its fields, which would erase the others: export again without selecting fields`)
 		case !slices.Contains(known, name):
 			return nil, fmt.Errorf("unknown field %.100q (known here: %s): remove it, or use %s to store each whole line as a value", name, strings.Join(known, ", "), r.options.Terms.KeyField)
 		case found[name] != nil:

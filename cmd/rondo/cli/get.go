@@ -38,6 +38,7 @@ See docs/api/consistency.md.`
 const getExamples = `  rondo get carts alice
   rondo get carts alice bob carol
   rondo get carts alice --context-file alice.ctx > alice.json
+  rondo get products tea --fields name,price
   rondo get carts alice -o json --receipt
   rondo get carts alice --r 1 --node http://n3:7070
 
@@ -54,10 +55,14 @@ func newGetCommand(s *shell.Session) *cobra.Command {
 	}
 	f := &keyFlags{}
 	f.addFlags(cmd, shell.Reads)
+	cmd.Flags().StringVar(&f.options.Fields, "fields", "", "print only these `PATHS` of a JSON value, separated by commas; not with --context-file")
 	s.AddOutputFlag(cmd.Flags(), "raw (the value)", "json (the node's response)", "table (all versions)")
 	cmd.Flags().BoolVar(&f.ignoreSaved, "ignore-context", false, "send no context, even if the context file contains one")
 
 	setBucketKeyAction(cmd, s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
+		if f.options.Fields != "" && f.contextFile != "" {
+			return shell.UsageError(errors.New("a put with the saved context would erase the other fields: omit --fields or --context-file"))
+		}
 		if len(args) > 2 {
 			return getMany(cmd.Context(), s, c, f, args[0], args[1:])
 		}

@@ -28,13 +28,14 @@ each key, and fails at a key that contains a newline. -o json prints one
 response per page of up to 1,000 keys, with binary keys as base64.
 
 For sorted results, use --by, or a --prefix that contains the bucket's group
-delimiter. See docs/api/indexes.md and docs/api/listing.md.`
+delimiter. See docs/api/indexes.md, docs/api/listing.md and docs/api/filters.md.`
 
 const listExamples = `  rondo list carts
   rondo list carts --prefix al --values
   rondo list messages --prefix room42/ --reverse --limit 50 --values
   rondo list customers --by email --is ada@example.org
   rondo list issues --by tenant,status,created --is acme --is open --reverse
+  rondo list products --where '{"price":{"$lt":10}}' --fields name,price
   rondo list carts --count
   rondo list carts -o raw > keys.txt`
 
@@ -48,6 +49,8 @@ type listFlags struct {
 	is      []string // values of the leading fields of that index
 	from    string
 	to      string
+	where   string
+	fields  string
 	reverse bool
 	limit   int
 	all     bool
@@ -75,6 +78,8 @@ func newListCommand(s *shell.Session) *cobra.Command {
 	flags.StringArrayVar(&f.is, "is", nil, "with --by: the first field of the index must equal `TEXT`; repeat the flag for the next field")
 	flags.StringVar(&f.from, "from", "", "inclusive lower bound `TEXT`: in a group, for the part of the key after the prefix; with --by, for the next field")
 	flags.StringVar(&f.to, "to", "", "exclusive upper bound `TEXT`, like --from")
+	flags.StringVar(&f.where, "where", "", "list only keys whose value matches this `FILTER` in JSON")
+	flags.StringVar(&f.fields, "fields", "", "like --values, but show only these `PATHS` of each value, separated by commas")
 	flags.BoolVar(&f.reverse, "reverse", false, "list in descending order; only in a group or with --by")
 	flags.BoolVar(&f.keys.base64, "key-base64", false, "--prefix, --from and --to are base64-encoded, for binary keys")
 	flags.IntVar(&f.limit, "limit", 0, "list at most `N` keys (default: 100 on a terminal, otherwise all)")
@@ -93,6 +98,7 @@ func newListCommand(s *shell.Session) *cobra.Command {
 		if hasLimit && f.limit < 1 {
 			return shell.UsageError(fmt.Errorf("--limit %d: must be at least 1", f.limit))
 		}
+		f.values = f.values || f.fields != ""
 		if f.values && s.Output == "raw" {
 			return shell.UsageError(errors.New("--values requires -o table or json; for raw values, use \"rondo get -o raw\" or \"rondo export\""))
 		}
@@ -119,21 +125,20 @@ func (f *listFlags) query() (url.Values, error) {
 			query.Set(name, decoded)
 		}
 	}
-	if f.by != "" {
-		query.Set("by", f.by)
+	for name, arg := range map[string]string{"by": f.by, "where": f.where, "fields": f.fields, "r": f.r} {
+		if arg != "" {
+			query.Set(name, arg)
+		}
 	}
 	if f.reverse {
 		query.Set("reverse", "true")
-	}
-	if f.r != "" {
-		query.Set("r", f.r)
 	}
 	return query, nil
 }
 
 // countKeys prints the number of keys that the flags select.
 func countKeys(cmd *cobra.Command, s *shell.Session, c *client.Client, bucket string, f *listFlags) error {
-	for _, name := range []string{"limit", "cursor", "reverse", "values"} {
+	for _, name := range []string{"limit", "cursor", "reverse", "values", "fields"} {
 		if cmd.Flags().Changed(name) {
 			return shell.UsageError(fmt.Errorf("--count prints only the number of all matching keys: omit --%s", name))
 		}
@@ -146,7 +151,7 @@ func countKeys(cmd *cobra.Command, s *shell.Session, c *client.Client, bucket st
 
 	start := time.Now()
 	stop := s.StartProgress(func() string { return fmt.Sprintf("counting keys: %v", time.Since(start).Round(time.Second)) })
-	count, err := c.With(client.Options{R: f.r}).Count(cmd.Context(), bucket, query.Get("prefix"), selection)
+	count, err := c.With(client.Options{R: f.r, Where: f.where}).Count(cmd.Context(), bucket, query.Get("prefix"), selection)
 	stop()
 	if err != nil {
 		return err

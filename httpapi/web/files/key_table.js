@@ -13,6 +13,7 @@ import {
   keyFromText,
   keyFromURL,
   keyHash,
+  keyToText,
   keyToURL,
   parseKey,
 } from './keys.js'
@@ -40,7 +41,8 @@ export function lastListing(bucket) {
 
 /** Parses the query of an address. All values are byte strings, and is has one for each field. */
 function parseSearch(bucket, query) {
-  const search = { by: '', is: [], prefix: '', from: '', to: '', reverse: '', r: '', cursor: '' }
+  const selection = { by: '', is: [], prefix: '', from: '', to: '', where: '', fields: '' }
+  const search = { ...selection, reverse: '', r: '', cursor: '' }
   for (const parameter of query.split('&')) {
     const [name, value = ''] = parameter.split('=')
     if (name === 'is') search.is.push(keyFromURL(value))
@@ -96,6 +98,8 @@ function createView(bucket, query, handover) {
     prefix: formatKey(search.prefix),
     from: formatKey(search.from),
     to: formatKey(search.to),
+    where: keyToText(search.where),
+    fields: keyToText(search.fields),
     reverse: search.reverse,
     r: search.r,
   }
@@ -114,6 +118,7 @@ async function loadPage(view) {
 
   const rows = []
   let { cursor } = search
+  let examined = 0
   for (let requests = 0; requests < maxRequestsPerPage; requests++) {
     const query = formatSearch({
       ...search,
@@ -128,10 +133,12 @@ async function loadPage(view) {
       versions: entry.values.map(decodeVersion),
     })
     cursor = page.cursor
+    examined += page.examined ?? 0
     if (!cursor || rows.length === pageSize) break
   }
   view.rows = rows
   view.nextCursor = cursor
+  view.examined = examined
 }
 
 /** Whether a prefix selects one key group, whose keys are sorted. */
@@ -163,6 +170,8 @@ function submitSearch(view) {
     prefix: parseKey(inputs.prefix),
     from: hasRange ? parseKey(inputs.from) : '',
     to: hasRange ? parseKey(inputs.to) : '',
+    where: keyFromText(inputs.where.trim()),
+    fields: keyFromText(inputs.fields.trim()),
     reverse: isSorted ? inputs.reverse : '',
     r: inputs.r,
   }
@@ -195,6 +204,8 @@ function searchForm(view) {
     !inputs.by && prefixField,
     showsRange && [bound('from'), bound('to')],
     Boolean(inputs.by) && prefixField,
+    field('Where', textInput(inputs, 'where', { placeholder: '{"price":{"$lt":10}}' })),
+    field('Fields', textInput(inputs, 'fields', { placeholder: 'name,price' })),
     isOrderable && field('Order', select(inputs, 'reverse', orders, { disabled: !isSorted })),
     levelField(inputs, settings, () => submitSearch(view)),
     h('button', {}, 'Search'),
@@ -235,12 +246,13 @@ function results(view) {
   const emptyText = nextCursor
     ? 'No keys found so far. Continue with the next page.'
     : 'No keys found.'
+  const examinedText = view.search.where && ` Examined ${plural(view.examined, 'key')}.`
   return h('section', { class: 'card table key-table' },
     rows.length === 0
-      ? h('p', { class: 'soft empty' }, emptyText)
+      ? h('p', { class: 'soft empty' }, emptyText + examinedText)
       : [
           h('p', { class: 'soft order' },
-            `${plural(rows.length, 'key')} on this page. ${orderText(view)}`,
+            `${plural(rows.length, 'key')} on this page. ${orderText(view)}${examinedText}`,
           ),
           table(`Keys of ${bucket}`, columns, rows.map((row) => keyRow(view, row))),
         ],

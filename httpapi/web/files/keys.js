@@ -16,6 +16,11 @@ export function keyFromText(text) {
   return Array.from(encoder.encode(text), (byte) => String.fromCharCode(byte)).join('')
 }
 
+/** The inverse of keyFromText. */
+export function keyToText(key) {
+  return new TextDecoder().decode(Uint8Array.from(key, (char) => char.charCodeAt(0)))
+}
+
 /** A key from a response, where it is either text or {"base64": "…"}. */
 export function keyFromJSON(key) {
   return typeof key === 'string' ? keyFromText(key) : atob(key.base64)

@@ -152,6 +152,20 @@ func testIndexQueries(c *console) {
 	c.fill("city to", `P\xFF`)
 	c.press("Search")
 	c.showsKeys("4")
+
+	c.visit("#/data/customers")
+	c.shows("hash order")
+	c.fill("Where", `{"city":"Zürich","since":{"$lt":2022}}`)
+	c.fill("Fields", "since")
+	c.press("Search")
+	c.showsKeys("1")
+	c.shows("Examined 5 keys.")
+	assert.Contains(c.t, c.rowOf("1"), `|{"since":2021}|`)
+	assert.Contains(c.t, c.valueOf("Where"), "Zürich")
+	c.inspect("filter")
+	c.fill("Where", `{"since":{"$below":1}}`)
+	c.press("Search")
+	c.shows("unknown operator")
 }
 
 // Keys, values, content types and names are always rendered as text, and never widen the page.

@@ -55,6 +55,7 @@ var rows = []row{
 	{"list-names", "list", "docs", "GET /v1/kv/docs?limit=1000", "", 0},
 	{"list-values", "list", "docs", "GET /v1/kv/docs?limit=1000&values=true", "", returnsValues},
 	{"list-count", "list", "docs", "GET /v1/kv/docs?count=true", "", 0},
+	{"list-filter", "list", "docs", "GET /v1/kv/docs?limit=1000&values=true&where=%7B%22t%22:1%7D&fields=text", "", returnsValues},
 	{"range", "list", "grouped", "GET /v1/kv/grouped?prefix=g/&limit=1000&values=true", "", returnsValues},
 	{"index-names", "list", "docs", "GET /v1/kv/docs?by=t&is=1&limit=1000", "", 0},
 	{"index-values", "list", "docs", "GET /v1/kv/docs?by=t&is=1&limit=1000&values=true", "", returnsValues},

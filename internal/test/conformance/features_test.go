@@ -34,6 +34,7 @@ var featureScenarios = scenarios{
 	"patch after failover":  (*scenario).patchIfExistsAfterFailover,
 	"sliding expiry":        (*scenario).slidingExpiry,
 	"count":                 (*scenario).countKeys,
+	"filters and fields":    (*scenario).filtersAndFields,
 	"tag query":             (*scenario).tagQuery,
 	"compound query":        (*scenario).compoundQuery,
 	"query with prefix":     (*scenario).queryWithPrefix,
@@ -233,6 +234,37 @@ func (s *scenario) countKeys() {
 	assert.Equal(s, 3, count(Command{Prefix: []byte(prefix), From: "b", To: "e"}))
 	assert.Equal(s, 4, count(Command{By: sortedIndex, Is: []string{s.key}, From: "b"}))
 	assert.Zero(s, count(Command{Prefix: []byte(prefix + "z")}))
+}
+
+func (s *scenario) filtersAndFields() {
+	prefix := []byte(s.key + "/")
+	for i, name := range []string{"a", "b &é", "c"} {
+		s.store(sorted, fmt.Sprint(s.key, "/", i), fmt.Sprintf(`{"owner":%q,"name":%q,"price":%d.50}`, s.key, name, i))
+	}
+	filter := Options{Where: []byte(`{"price":{"$gt":1},"$or":[{"name":"a"},{"name":"b &é"}]}`)}
+	assert.Equal(s, []string{s.key + "/1"}, s.do(Command{Op: "list", Bucket: sorted, Prefix: prefix}.with(filter)).keys())
+	assert.Equal(s, 1, s.do(Command{Op: "count", Bucket: sorted, Prefix: prefix}.with(filter)).Count)
+	assert.Equal(s, 3, s.do(Command{Op: "list_page", Bucket: sorted, Prefix: prefix, Limit: 10}.with(filter)).Examined)
+
+	selection := Options{Fields: []string{"price", "none"}}
+	filter.Fields = selection.Fields
+	get := Command{Op: "get", Bucket: sorted, Key: []byte(s.key + "/1")}.with(selection)
+	batch := Command{Op: "batch", Bucket: sorted, Operations: []Operation{{Action: "get", Key: get.Key}}}.with(selection)
+	found := []Reply{s.do(get)}
+	found = append(found, s.do(batch).Objects...)
+	found = append(found, s.do(Command{Op: "group", Bucket: sorted, Prefix: prefix}.with(filter)).Objects...)
+	found = append(found, s.do(Command{Op: "find", Bucket: sorted, By: sortedIndex, Is: []string{s.key}}.with(filter)).Objects...)
+	require.Len(s, found, 4)
+	for _, object := range found {
+		assert.Equal(s, []string{`{"price":1.50}`}, object.texts())
+		assert.Equal(s, api.Partial, object.Context)
+	}
+
+	writeBack := Command{Op: "put", Bucket: sorted, Key: get.Key, Value: found[0].Values[0]}
+	s.failWith(api.CodeInvalidArgument, api.NotApplied, writeBack.with(Options{Context: found[0].Context}))
+	s.openSession()
+	assert.Equal(s, api.CodeInvalidArgument, s.fail(get).Code)
+	assert.Equal(s, api.CodeInvalidArgument, s.fail(batch).Code)
 }
 
 func (s *scenario) tagQuery() {

@@ -3,7 +3,11 @@
 // control a client, and this file declares the messages.
 package conformance
 
-import "github.com/rondodb/rondo/api"
+import (
+	"encoding/json"
+
+	"github.com/rondodb/rondo/api"
+)
 
 // Command asks a driver to make one call.
 type Command struct {
@@ -58,6 +62,9 @@ type Options struct {
 	Once        bool   `json:"once,omitempty"`
 	ReturnValue bool   `json:"return_value,omitempty"`
 	FullReceipt bool   `json:"full_receipt,omitempty"`
+
+	Where  json.RawMessage `json:"where,omitempty"`
+	Fields []string        `json:"fields,omitempty"`
 }
 
 // Operation is a part of a batch or a transaction.
@@ -86,6 +93,7 @@ type Reply struct {
 	Cursor   string  `json:"cursor"`
 	Deleted  int     `json:"deleted"`
 	Count    int     `json:"count"`
+	Examined int     `json:"examined"`
 	Ready    bool    `json:"ready"`
 
 	Resets []api.ResetReason `json:"resets"`

@@ -41,6 +41,7 @@ with a line that an import rejects.
 For all fields of a line, see docs/api/export.md.`
 
 const exportExamples = `  rondo export packages packages.ndjson.gz
+  rondo export products --where '{"city":"Paris"}' --fields name,price
   rondo export carts --prefix al --values-only | jq .items`
 
 // atomicPipeWrite is PIPE_BUF of Linux: the bytes that a pipe takes whole or not at all.
@@ -59,6 +60,8 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&options.Prefix, "prefix", "", "export only keys that start with `PREFIX`")
+	flags.StringVar(&options.Where, "where", "", "export only keys whose value matches this `FILTER` in JSON")
+	flags.StringVar(&options.Fields, "fields", "", "export only these `PATHS` of each value, separated by commas; an import refuses the result")
 	flags.BoolVar(&options.ValuesOnly, "values-only", false, "write only the values, one per line")
 	flags.StringVar(&options.Siblings, "siblings", bulk.AllSiblings, "`POLICY` for keys with siblings: export all, export the newest, or fail")
 	flags.StringVar(&options.Level, "consistency", "", "consistency `LEVEL` of the reads: 1 to n, one, local, quorum, each or all (default: each)")
@@ -68,6 +71,9 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if options.Salvage && options.Level != "" {
 			return shell.UsageError(errors.New("--salvage reads without a quorum: omit --r and --consistency"))
+		}
+		if options.ValuesOnly && options.Fields != "" {
+			return shell.UsageError(errors.New("with --values-only, partial values would look like whole ones: omit it, and pipe the export through jq .value"))
 		}
 		if !slices.Contains([]string{bulk.AllSiblings, bulk.NewestSibling, bulk.FailOnSiblings}, options.Siblings) {
 			return shell.UsageError(fmt.Errorf("--siblings %s: use all, newest or fail", options.Siblings))

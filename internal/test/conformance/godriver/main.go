@@ -200,6 +200,8 @@ func optionsOf(o conformance.Options) client.Options {
 		Once:        o.Once,
 		ReturnValue: o.ReturnValue,
 		FullReceipt: o.FullReceipt,
+		Where:       string(o.Where),
+		Fields:      strings.Join(o.Fields, ","),
 	}
 }
 
@@ -236,7 +238,7 @@ func replyOfPage(page *api.Page[api.Object], err error) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	r := reply{Cursor: page.Cursor}
+	r := reply{Cursor: page.Cursor, Examined: page.Examined}
 	for _, object := range page.Keys {
 		one := versionsOf(object.Context, object.Values)
 		one.Key = []byte(object.Key)

@@ -41,7 +41,7 @@ function encode(result) {
   };
 }
 
-const encodePage = ({ entries, cursor }) => ({ objects: entries.map(encode), cursor });
+const encodePage = ({ entries, cursor, examined }) => ({ objects: entries.map(encode), cursor, examined });
 
 async function acquire(method, c) {
   const options = { ...optionsOf(c.options), value: bytes(c.value), signal: cancellation.signal };
@@ -95,18 +95,18 @@ const commands = {
   drop_index: (c) => db.dropIndex(c.bucket, c.by),
   drop_bucket: (c) => db.dropBucket(c.bucket),
   delete_prefix: async (c) => ({ deleted: await db.deletePrefix(c.bucket, keyOf(c.prefix)) }),
-  async count({ bucket, prefix, by, is, from, to }) {
-    return { count: await db.count(bucket, optionsOf({ prefix: keyOf(prefix), by, is, from, to })) };
+  async count({ bucket, prefix, by, is, from, to, options }) {
+    return { count: await db.count(bucket, optionsOf({ prefix: keyOf(prefix), by, is, from, to, ...options })) };
   },
-  list_page: ({ bucket, prefix, limit, cursor }) => db.listPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
+  list_page: ({ bucket, prefix, limit, cursor, options }) => db.listPage(bucket, keyOf(prefix), { limit, cursor, ...options }).then(encodePage),
   group_page: ({ bucket, prefix, limit, cursor }) => db.groupPage(bucket, keyOf(prefix), { limit, cursor }).then(encodePage),
   find_page: ({ bucket, by, is, prefix, limit, cursor }) =>
     db.findPage(bucket, by, { is, prefix: keyOf(prefix), limit, cursor }).then(encodePage),
-  list: (c) => collect(db.list(c.bucket, keyOf(c.prefix)), (key) => ({ key: base64(keyBytes(key)) })),
-  group: ({ bucket, prefix, from, to, reverse, limit }) =>
-    collect(db.group(bucket, keyOf(prefix), { from, to, reverse, limit })),
-  find: ({ bucket, by, is, prefix, from, to, reverse, limit }) =>
-    collect(db.find(bucket, by, optionsOf({ is, prefix: keyOf(prefix), from, to, reverse, limit }))),
+  list: (c) => collect(db.list(c.bucket, keyOf(c.prefix), optionsOf(c.options)), (key) => ({ key: base64(keyBytes(key)) })),
+  group: ({ bucket, prefix, from, to, reverse, limit, options }) =>
+    collect(db.group(bucket, keyOf(prefix), { from, to, reverse, limit, ...options })),
+  find: ({ bucket, by, is, prefix, from, to, reverse, limit, options }) =>
+    collect(db.find(bucket, by, optionsOf({ is, prefix: keyOf(prefix), from, to, reverse, limit, ...options }))),
   batch: (c) => db.batch(c.bucket, c.operations.map(operationOf), optionsOf(c.options)).then(collect),
   async commit(c) {
     const { results, replayed } = await db.commit(c.operations.map(operationOf));

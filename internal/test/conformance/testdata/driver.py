@@ -64,7 +64,7 @@ def describe_all(results):
 
 
 def describe_page(page):
-    return describe_all(page.entries) | {"cursor": page.cursor}
+    return describe_all(page.entries) | {"cursor": page.cursor, "examined": page.examined}
 
 
 def concatenate(current):
@@ -129,13 +129,13 @@ class Driver:
         value = b64decode(command.get("value", ""))
         keys = [(bucket, b64decode(key)) for key in command.get("keys", ())]
         options = in_seconds(command.get("options", {}))
-        position = {"limit": command.get("limit"), "cursor": command.get("cursor")}
+        position = {"limit": command.get("limit"), "cursor": command.get("cursor")} | options
         bounds = {
             "start": command.get("from"),
             "end": command.get("to"),
             "reverse": command.get("reverse", False),
             "limit": command.get("limit"),
-        }
+        } | options
         calls = []
 
         def merge(current):
@@ -180,11 +180,12 @@ class Driver:
                 return describe_page(await resolve(page))
             case "count":
                 query = {"by": command.get("by"), "start": bounds["start"], "end": bounds["end"]}
+                query |= options
                 if "is" in command:
                     query["equals"] = tuple(command["is"])
                 return {"count": await resolve(self.db.count(bucket, prefix=prefix, **query))}
             case "list":
-                found = await collect(self.db.list(bucket, prefix))
+                found = await collect(self.db.list(bucket, prefix, **options))
                 return {"objects": [{"key": encode(key)} for key in found]}
             case "group":
                 return describe_all(await collect(self.db.group(bucket, prefix, **bounds)))

@@ -1,0 +1,66 @@
+package quorum
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/storage/fields"
+)
+
+func filterOf(t *testing.T, text string) *fields.Filter {
+	filter, err := fields.ParseFilter([]byte(text))
+	require.NoError(t, err)
+	return filter
+}
+
+func TestFilteredPagesHaveEachMatchOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := orders(t, 3, indexed)
+		defer c.close()
+		storeOrders(c, "", 40, 1)
+		storeOrders(c, "", 10, 2)
+		storeOrders(c, "", 40, 3)
+		want := pagesOf(t, c, ListOptions{Prefix: "2-", Limit: 100})[0].Keys
+		require.Len(t, want, 10)
+
+		for _, options := range []ListOptions{{}, {Values: true}, {By: "t"}, {By: "t", Reverse: true}, {Salvage: true}} {
+			options.Limit = 3
+			options.Where = filterOf(t, `{"t":2}`)
+			var keys []string
+			examined := 0
+			for _, page := range pagesOf(t, c, options) {
+				assert.LessOrEqual(t, len(page.Keys), options.Limit)
+				keys = append(keys, page.Keys...)
+				examined += page.Examined
+			}
+			assert.ElementsMatch(t, want, keys, "%+v", options)
+			assert.Equal(t, 90, examined, "%+v", options)
+		}
+	})
+}
+
+func TestFilteredPageDoesBoundedWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := orders(t, 1, indexed)
+		defer c.close()
+		storeOrders(c, "", maxExaminedKeys+5, 1)
+		memory := budget.NewStage("test", 64<<20).NewGrant("")
+		options := ListOptions{Limit: 100, Values: true, Where: filterOf(t, `{"t":2}`), Memory: &memory}
+
+		pages := pagesOf(t, c, options)
+		require.Len(t, pages, 2)
+		assert.Equal(t, maxExaminedKeys, pages[0].Examined)
+		assert.Equal(t, 5, pages[1].Examined)
+		assert.Zero(t, memory.Held(), "values that do not match are released")
+
+		options.MaxBytes = 1000
+		page, err := c.node(1).coordinator.List(t.Context(), "orders", options)
+		require.NoError(t, err)
+		assert.Less(t, page.Examined, 100)
+		assert.NotEmpty(t, page.Cursor)
+	})
+}
