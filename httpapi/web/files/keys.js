@@ -18,7 +18,7 @@ export function keyFromText(text) {
 
 /** The inverse of keyFromText. */
 export function keyToText(key) {
-  return new TextDecoder().decode(Uint8Array.from(key, (char) => char.charCodeAt(0)))
+  return new TextDecoder().decode(Uint8Array.from([...key], (char) => char.charCodeAt(0)))
 }
 
 /** A key from a response, where it is either text or {"base64": "…"}. */
