@@ -76,12 +76,19 @@ func (f *filteredPager) readBatch(ctx context.Context, size int) *request.Error 
 	f.addDetails(&batch)
 	kept := 0
 	for i, key := range batch.Keys {
-		if len(f.page.Keys) == f.options.Limit {
+		isFull := len(f.page.Keys) == f.options.Limit
+		matches := !isFull && f.options.Where.Matches(ctx, batch.Objects[i])
+		isLate := ctx.Err() != nil // the key is then undecided
+		if isLate && i == 0 {
+			f.page.Cursor = options.Cursor
+			return request.Reject(api.CodeQuorumTimeout, "no time was left to apply the filter: increase the timeout, or use fewer conditions on large arrays and objects")
+		}
+		if isFull || isLate {
 			f.page.Cursor = p.cursorAfter(batch.Keys[i-1])
 			break
 		}
 		f.page.Examined++
-		if !f.options.Where.Matches(batch.Objects[i]) {
+		if !matches {
 			continue
 		}
 		f.page.Keys = append(f.page.Keys, strings.Clone(key))

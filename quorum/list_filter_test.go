@@ -1,8 +1,11 @@
 package quorum
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -40,6 +43,49 @@ func TestFilteredPagesHaveEachMatchOnce(t *testing.T) {
 			assert.ElementsMatch(t, want, keys, "%+v", options)
 			assert.Equal(t, 90, examined, "%+v", options)
 		}
+	})
+}
+
+// endingContext ends after a number of calls of Err, because computing takes no virtual time.
+type endingContext struct {
+	context.Context
+	callsLeft *atomic.Int64
+}
+
+func (c endingContext) Err() error {
+	if c.callsLeft.Add(-1) < 0 {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+func TestFilteredPageEndsBeforeTheKeyAtWhichTimeRunsOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := orders(t, 1, indexed)
+		defer c.close()
+		storeOrders(c, "", 20, 1)
+		options := ListOptions{Limit: 100, Where: filterOf(t, `{"t":1}`)}
+		want := pagesOf(t, c, options)[0].Keys
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		shortPages := 0
+		for calls := range int64(100) {
+			ending := endingContext{ctx, new(atomic.Int64)}
+			ending.callsLeft.Store(calls)
+			pager := filteredPager{c: c.node(1).coordinator, bucket: "orders", options: options}
+			page, e := pager.run(ending)
+			if e != nil || page.Cursor == "" {
+				continue
+			}
+			shortPages++
+			rest := options
+			rest.Cursor = page.Cursor
+			next, err := c.node(1).coordinator.List(t.Context(), "orders", rest)
+			require.NoError(t, err)
+			assert.Equal(t, want, append(page.Keys, next.Keys...))
+		}
+		assert.GreaterOrEqual(t, shortPages, len(want)-1)
 	})
 }
 

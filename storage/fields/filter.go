@@ -1,9 +1,11 @@
 package fields
 
 import (
+	"context"
 	"encoding/json"
 	"slices"
 
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -14,46 +16,40 @@ type Filter struct {
 }
 
 // condition reports whether one result of selectFields matches a part of a filter.
-type condition func(doc map[string]json.RawMessage) bool
+type condition func(ctx context.Context, doc map[string]json.RawMessage) bool
 
 // Matches reports whether one of the values of an object, as readers see it, meets the whole filter. A value
-// that is not a JSON object has no fields. It may wait for memory; see document.Reserve.
-func (f *Filter) Matches(object vclock.Object) bool {
+// that is not a JSON object has no fields. It may wait for memory; see document.Reserve. It gives up when ctx
+// ends, and its result is then meaningless.
+func (f *Filter) Matches(ctx context.Context, object vclock.Object) bool {
 	for i := range object.Siblings {
 		sibling := &object.Siblings[i]
-		if !sibling.Tombstone && f.matchesValue(sibling) {
+		if !sibling.Tombstone && f.condition(ctx, fieldsOf(sibling, f.paths)) {
 			return true
 		}
 	}
 	return false
 }
 
-func (f *Filter) matchesValue(sibling *vclock.Sibling) bool {
-	doc := fieldsOf(sibling, f.paths)
-	release := reserveForMembers([]map[string]json.RawMessage{doc})
-	defer release()
-	return f.condition(doc)
-}
-
 func allOf(conditions []condition) condition {
-	return func(doc map[string]json.RawMessage) bool {
-		return !slices.ContainsFunc(conditions, func(holds condition) bool { return !holds(doc) })
+	return func(ctx context.Context, doc map[string]json.RawMessage) bool {
+		return !slices.ContainsFunc(conditions, func(holds condition) bool { return !holds(ctx, doc) })
 	}
 }
 
 func anyOf(conditions []condition) condition {
-	return func(doc map[string]json.RawMessage) bool {
-		return slices.ContainsFunc(conditions, func(holds condition) bool { return holds(doc) })
+	return func(ctx context.Context, doc map[string]json.RawMessage) bool {
+		return slices.ContainsFunc(conditions, func(holds condition) bool { return holds(ctx, doc) })
 	}
 }
 
 func not(holds condition) condition {
-	return func(doc map[string]json.RawMessage) bool { return !holds(doc) }
+	return func(ctx context.Context, doc map[string]json.RawMessage) bool { return !holds(ctx, doc) }
 }
 
 // exists returns the condition that a field is present, even if it is null.
 func exists(path string) condition {
-	return func(doc map[string]json.RawMessage) bool { return len(doc[path]) > 0 }
+	return func(_ context.Context, doc map[string]json.RawMessage) bool { return len(doc[path]) > 0 }
 }
 
 // hasValue returns the condition that the value of a field, or one of its members, passes all tests. They get
@@ -62,7 +58,16 @@ func hasValue(path string, tests ...func(encoded string) bool) condition {
 	passes := func(encoded string) bool {
 		return !slices.ContainsFunc(tests, func(test func(string) bool) bool { return !test(encoded) })
 	}
-	return func(doc map[string]json.RawMessage) bool {
-		return slices.ContainsFunc(encodeField(doc[path], 0, passes), passes)
+	return func(ctx context.Context, doc map[string]json.RawMessage) bool {
+		value := doc[path]
+		if hasMembers(value) {
+			// Each condition makes its own pass over the members. Writes that need the memory get it in between.
+			if ctx.Err() != nil {
+				return false
+			}
+			release := document.Reserve(nil, value)
+			defer release()
+		}
+		return slices.ContainsFunc(encodeField(value, 0, passes), passes)
 	}
 }

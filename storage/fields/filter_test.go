@@ -1,6 +1,7 @@
 package fields
 
 import (
+	"context"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -24,7 +25,7 @@ func siblingsOf(values ...string) (object vclock.Object) {
 func matches(t *testing.T, text string, object vclock.Object) bool {
 	filter, err := ParseFilter([]byte(text))
 	require.NoError(t, err, text)
-	return filter.Matches(object)
+	return filter.Matches(t.Context(), object)
 }
 
 func TestFilterOperators(t *testing.T) {
@@ -72,6 +73,15 @@ func TestFilterNeedsOneSiblingThatMatchesInFull(t *testing.T) {
 	object.Siblings[0].ContentType = "text/plain"
 	assert.False(t, matches(t, `{"a":1}`, object))
 	assert.True(t, matches(t, `{"a":{"$exists":false}}`, object))
+}
+
+func TestFilterGivesUpOnMembersWhenItsContextEnds(t *testing.T) {
+	filter, err := ParseFilter([]byte(`{"sizes":20}`))
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	assert.True(t, filter.Matches(ctx, siblingsOf(product)))
+	cancel()
+	assert.False(t, filter.Matches(ctx, siblingsOf(product)))
 }
 
 var badFilters = map[string]string{
@@ -122,7 +132,7 @@ func FuzzParseFilter(f *testing.F) {
 			require.ErrorContains(t, err, "at most")
 			return
 		}
-		assert.Equal(t, filter.Matches(siblingsOf(product)), wrapped.Matches(siblingsOf(product)))
+		assert.Equal(t, filter.Matches(t.Context(), siblingsOf(product)), wrapped.Matches(t.Context(), siblingsOf(product)))
 	})
 }
 
