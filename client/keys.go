@@ -56,6 +56,7 @@ type Options struct {
 	ReturnValue bool
 
 	// Where is a filter for listings, queries and counts, in JSON: {"city":"Paris","price":{"$lt":10}}.
+	// Other calls refuse it.
 	Where string
 	// Fields cuts the values of gets, batches, listings and queries down to these paths: "name,address.city".
 	// Their context is then api.Partial, which writes refuse. The gets of a Session refuse it.
@@ -136,6 +137,9 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 	if err := checkTTL("Options.TTL", o.TTL); err != nil {
 		return nil, err
 	}
+	if err := o.rejectWhere("a request on one key"); err != nil {
+		return nil, err
+	}
 	isWrite := !isRead(r.Method)
 	causalContext := cmp.Or(o.Context, c.session.context(r.Path, r.Method))
 	patchesExisting := r.Method == http.MethodPatch && o.IfMatch == Exists
@@ -204,10 +208,7 @@ func (c *Client) Get(ctx context.Context, bucket, key string) (*api.Object, erro
 
 // selectFields adds Options.Fields to a request that gets keys by name.
 func (c *Client) selectFields(query url.Values) error {
-	switch {
-	case c.options.Where != "":
-		return unsupportedOptionError("a get", "Where", "leave it out, or use a listing")
-	case c.options.Fields != "" && c.session != nil:
+	if c.options.Fields != "" && c.session != nil {
 		return unsupportedOptionError("a get in a Session", "Fields", "read outside the session, whose next put would erase the other fields")
 	}
 	setUnlessEmpty(query, "fields", c.options.Fields)

@@ -35,6 +35,14 @@ func (o *Options) rejectFilters(call string) error {
 	return nil
 }
 
+// rejectWhere returns an error if Where is set, so that it cannot pass for the condition of a write.
+func (o *Options) rejectWhere(call string) error {
+	if o.Where != "" {
+		return unsupportedOptionError(call, "Where", "leave it out; it only filters listings, queries and counts")
+	}
+	return nil
+}
+
 // rejectAll returns an error if any option is set.
 func (o *Options) rejectAll(call string) error {
 	if *o != (Options{}) {
@@ -56,11 +64,11 @@ func (o *Options) checkBatch() error {
 	if o.IfAbsent || o.IfMatch != "" || o.Context != "" {
 		return o.rejectSingleKeyOptions(call, "set Operation.Context for each key, or use Put, Patch or Delete")
 	}
-	return cmp.Or(o.rejectSingleKeyOptions(call, "use Put, Patch or Delete for each key"), checkTTL("Options.TTL", o.TTL))
+	return cmp.Or(o.rejectSingleKeyOptions(call, "use Put, Patch or Delete for each key"), o.rejectWhere(call), checkTTL("Options.TTL", o.TTL))
 }
 
 func (o *Options) checkGetAll() error {
-	return o.rejectSingleKeyOptions("GetAll", "leave it out; a Session keeps a context for each key")
+	return cmp.Or(o.rejectSingleKeyOptions("GetAll", "leave it out; a Session keeps a context for each key"), o.rejectWhere("GetAll"))
 }
 
 func (o *Options) checkListing(call string) error {

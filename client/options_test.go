@@ -30,6 +30,14 @@ func TestUnsupportedOptionsAreRefused(t *testing.T) {
 				_, err := c.Lock(ctx, "b", "k", nil)
 				return err
 			},
+			"Get": func(c *Client) error {
+				_, err := c.Get(ctx, "b", "k")
+				return err
+			},
+			"Delete": func(c *Client) error {
+				_, err := c.Delete(ctx, "b", "k")
+				return err
+			},
 			"Update": func(c *Client) error {
 				_, err := c.Update(ctx, "b", "k", nil)
 				return err
@@ -49,6 +57,7 @@ func TestUnsupportedOptionsAreRefused(t *testing.T) {
 			"R":           {Options{R: "one"}, ""},
 			"Sloppy":      {Options{Sloppy: new(true)}, "Watch"},
 			"TTL":         {Options{TTL: -1}, "Lock"},
+			"Where":       {Options{Where: `{"a":1}`}, "Get Delete Batch GetAll Watch Lock Update"},
 		} {
 			for call := range strings.FieldsSeq(test.calls) {
 				err := calls[call](c.With(test.options))
