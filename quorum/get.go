@@ -139,7 +139,7 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 				return ReadResult{}, ringConflict{}, outcome.err
 			case outcome.err != nil:
 				return ReadResult{}, t.ringConflict(attempt.results, t.allReplicas()), outcome.err
-			case attempt.needsLeader(outcome.result.Object, nil):
+			case ctx.Err() != nil && attempt.needsLeader(outcome.result.Object, nil):
 				return ReadResult{}, ringConflict{}, attempt.newError(api.CodeQuorumTimeout, ctx.Err(), nil, "the key is locked or has expired, and no time was left to ask its leader: try again")
 			case attempt.isValidUnderCurrentRing():
 				attempt.sampleRead(first, outcome.result.Object)
