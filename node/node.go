@@ -302,7 +302,7 @@ const (
 
 // awaitDiskSpace waits until there is enough space to reopen the store. It returns false if ctx
 // ends first.
-// It also returns true if the data directory is lost.
+// It also returns true if the data directory is lost, or its volume has failed.
 func (n *Node) awaitDiskSpace(ctx context.Context, in *instance) bool {
 	n.log.Error("the disk is full: writes are refused until space is freed", "data", n.config.Data)
 	backoff := pacing.Backoff{Initial: diskSpaceCheckInterval, Max: reopenLast}
@@ -311,7 +311,8 @@ func (n *Node) awaitDiskSpace(ctx context.Context, in *instance) bool {
 			return true // no amount of space helps; reopen reports it
 		}
 		err := in.store.Space().ProbeSpace()
-		if err == nil {
+		// A volume that has failed as well must be mounted again, for which the store must be closed.
+		if err == nil || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EIO) {
 			return true
 		}
 		if !errors.Is(err, storage.ErrFull) {

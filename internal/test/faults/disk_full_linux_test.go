@@ -286,6 +286,13 @@ func TestFailingFsyncAffectsOnlyOneNode(t *testing.T) {
 	b.sleep(5 * time.Second)
 	b.watch.checkAvailable("the other nodes from the first failure on", b.watch.between(failed, time.Now(), b.others...))
 
+	// A store that is still open would take the new mount for a replaced directory.
+	b.until(readyTime, func(context.Context) error {
+		if !strings.Contains(b.victim.LogTail(100), "cannot reopen the node") {
+			return fmt.Errorf("%s has not closed its store yet", b.victim.Name)
+		}
+		return nil
+	})
 	b.must(os.Remove(filler))
 	b.must(disk.cut()) // keeps only what was synced
 	b.load.end()
