@@ -137,7 +137,7 @@ func (q *Query) Err() error {
 			return problem.Invalid("the parameter key takes the place of the key in the path: give it once, with a value, and keep the slash after the bucket, as in /v1/kv/BUCKET/?key=KEY")
 		}
 		if !slices.Contains(q.accepted, name) {
-			supported := strings.Join(q.accepted, ", ")
+			supported := strings.Join(slices.Compact(slices.Clone(q.accepted)), ", ") // a parser may ask twice
 			return problem.Invalid("unknown parameter %s; supported parameters: %s", problem.QuoteInput(name), supported)
 		}
 		if q.params[i].value == "" && !slices.Contains(mayBeEmpty, name) {
