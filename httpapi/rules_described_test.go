@@ -46,12 +46,12 @@ func TestDescribedRequests(t *testing.T) {
 		"id": "latest", "name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict", "drop": "true",
 	}
 	// A schema cannot know which tokens were issued, how many partitions and sectors there are, which buckets
-	// have groups or indexes, or that large=true needs a batch with one restore.
+	// have groups or indexes, which strings are filters, or that large=true needs a batch with one restore.
 	given := map[string]string{
 		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "all": "true",
 		"reverse": "false", "Idempotency-Key": requestID(time.Now()),
 		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z", "sectors": "0,65535", "subsectors": "0,4294967295",
-		"expires": "2200-01-31T00:00:00Z",
+		"expires": "2200-01-31T00:00:00Z", "where": `{"a":1}`,
 	}
 	sent := 0
 	for _, path := range slices.Sorted(maps.Keys(v.doc.Paths.Map())) {
@@ -92,7 +92,7 @@ func TestDescribedRequests(t *testing.T) {
 						r.Header = append(r.Header, p.Name, v)
 					}
 				}
-				if name == "preview" && strings.HasSuffix(path, "{bucket}") {
+				if name == "preview" && strings.HasSuffix(path, "{bucket}") || name == "fields" && operation.OperationID == "list" {
 					query.Set("values", "true")
 				}
 				if operation.OperationID == "bulkDelete" && name != "prefix" {
