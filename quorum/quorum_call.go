@@ -71,23 +71,32 @@ type quorumProgress struct {
 // requests before, and must call releaseTimer afterwards.
 func (q *quorumCall[Reply]) collectReplies(ctx context.Context, check func() quorumProgress, send func(i int), record func(Reply)) error {
 	for {
-		p := check()
+		p := q.sendReplacements(check, send)
 		if p.verdict == tally.Won {
 			return nil
 		}
-		if p.verdict == tally.Lost {
-			return errNoQuorum
-		}
-		if next := q.replacementReplica(p); next >= 0 {
-			send(next)
-			continue
-		}
-		if p.open == 0 {
+		if p.verdict == tally.Lost || p.open == 0 {
 			return errNoQuorum
 		}
 		if err := q.awaitReplyOrHedge(ctx, p, send, record); err != nil {
 			return err
 		}
+	}
+}
+
+// sendReplacements asks replicas until check reports a verdict, or no other one is needed and left. It returns
+// the last result of check.
+func (q *quorumCall[Reply]) sendReplacements(check func() quorumProgress, send func(i int)) quorumProgress {
+	for {
+		p := check()
+		if p.verdict == tally.Won || p.verdict == tally.Lost {
+			return p
+		}
+		next := q.replacementReplica(p)
+		if next < 0 {
+			return p
+		}
+		send(next)
 	}
 }
 

@@ -14,7 +14,9 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// readAttempt is one attempt of a read, under one ring layout. It is not safe for concurrent use.
+// readAttempt is one attempt of a read, under one ring layout. It decides whom to ask for what, and what the
+// result is. A single read calls run, which sends the requests and waits. A batch calls the same steps for many
+// attempts, and carries their requests in shared messages. It is not safe for concurrent use.
 type readAttempt struct {
 	quorumCall[readReply]
 	options ReadOptions
@@ -31,6 +33,9 @@ type readAttempt struct {
 	// repairsItself makes the attempt fetch and repair differing objects. Other attempts stop with
 	// replicasDiffer, and leave that to joinReadRepair.
 	repairsItself bool
+
+	// batched is nil for a single read. Otherwise it takes the requests.
+	batched *batchedRead
 
 	// These are copied from the read.
 	askAll        bool
@@ -98,10 +103,8 @@ func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt
 
 // run asks a quorum, merges the objects, and repairs stale replicas.
 func (a *readAttempt) run(ctx context.Context) readOutcome {
-	a.start = time.Now()
-	a.ranking = a.c.rankForRead(&a.target, a.start, a.op)
-	a.ranking.restrictTo(a.candidates)
-	if a.target.need.Shortfall(a.ranking.usableSet) != 0 {
+	now := time.Now()
+	if !a.begin(now, a.c.rankForRead(&a.target, now, a.op)) {
 		if e := a.c.checkQuorumReachable(&a.target, replica.ForRead); e != nil {
 			return outcomeOf(ReadResult{}, e)
 		}
@@ -127,12 +130,8 @@ func (a *readAttempt) run(ctx context.Context) readOutcome {
 			return readOutcome{kind: replicasDiffer}
 		}
 
-		merged := a.tally.Merged()
-		if a.satisfiesSession(merged) {
-			if !a.repairsItself && !a.tally.ReplicasAgree() {
-				return readOutcome{kind: replicasDiffer}
-			}
-			return outcomeOf(a.repairAndRespond(ctx, merged))
+		if outcome := a.conclude(ctx); outcome.kind != behindSession {
+			return outcome
 		}
 
 		if a.askAll {
@@ -152,6 +151,33 @@ func (a *readAttempt) run(ctx context.Context) readOutcome {
 		}
 		return readOutcome{kind: behindSession}
 	}
+}
+
+// begin sets the order in which to ask the replicas, and reports whether the usable ones form a quorum.
+func (a *readAttempt) begin(now time.Time, order ranking) bool {
+	a.start = now
+	a.ranking = order
+	a.ranking.restrictTo(a.candidates)
+	return a.target.need.Shortfall(a.ranking.usableSet) == 0
+}
+
+// conclude returns the outcome of an attempt that knows the objects of a quorum. If needsRepair is true, it may
+// wait for that repair.
+func (a *readAttempt) conclude(ctx context.Context) readOutcome {
+	merged := a.tally.Merged()
+	if !a.satisfiesSession(merged) {
+		return readOutcome{kind: behindSession}
+	}
+	if !a.repairsItself && !a.tally.ReplicasAgree() {
+		return readOutcome{kind: replicasDiffer}
+	}
+	return outcomeOf(a.repairAndRespond(ctx, merged))
+}
+
+// needsRepair reports whether the replicas that have responded differ, or have yet to sync the object.
+func (a *readAttempt) needsRepair() bool {
+	needsSync := a.dirty != 0 && !a.options.purpose.isBaseRead()
+	return needsSync || !a.tally.ReplicasAgree()
 }
 
 // mustStop reports whether further replies are of no use: the attempt lacks memory, or leaves differing
@@ -232,6 +258,19 @@ func (a *readAttempt) awaitQuorum(ctx context.Context) *request.Error {
 		return a.quorumError(err)
 	}
 	return nil
+}
+
+// sendNextRequests sends what awaitQuorum and awaitIncluded would, after the replies so far, but does not wait.
+func (a *readAttempt) sendNextRequests(ctx context.Context) {
+	if a.tally.Asked == 0 {
+		a.sendFirstRequests(ctx)
+		return
+	}
+	check := func() quorumProgress { return a.sendFollowUpRequests(ctx) }
+	a.sendReplacements(check, func(i int) { a.askSpareReplica(ctx, i) })
+	if a.missingIncluded() != 0 {
+		a.fetchUnknownObjects(ctx)
+	}
 }
 
 // isAbsenceUnconfirmed reports whether no value was found so far, and no current owner has responded. A
@@ -330,10 +369,16 @@ func (a *readAttempt) send(ctx context.Context, i int, full bool, now time.Time)
 	a.tally.RecordRequest(i)
 	a.results[i].sentAt = now
 
-	reply := readReply{index: int32(i), full: full}
+	reply := readReply{index: int32(i), full: full || i == t.self}
+	if reply.full {
+		a.askedForObject |= 1 << i
+	}
+	if a.batched != nil {
+		a.batched.enqueue(i, reply.full)
+		return
+	}
 	if i == t.self { // try the cache, which needs no goroutine
 		var cached bool
-		reply.full = true
 		reply.ReadResult, cached, reply.err = a.c.replica.TryRead(a.c.self, t.layout.Version(), t.key, false)
 		if cached {
 			a.recordReply(reply)
@@ -349,9 +394,6 @@ func (a *readAttempt) send(ctx context.Context, i int, full bool, now time.Time)
 		deadline = halfway(now, deadline)
 	}
 	mode := message.ReadMode{DigestOnly: !reply.full, Limit: a.objectLimit}
-	if reply.full {
-		a.askedForObject |= 1 << i
-	}
 	reply.err = a.c.sendRead(t, i, mode, now, deadline, a.replyChannel())
 	if reply.err != nil {
 		a.recordReply(reply)
