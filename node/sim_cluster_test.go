@@ -516,7 +516,6 @@ func (s *simulation) open(h *simHost) error {
 				switch c := part.(type) {
 				case *storage.Config:
 					c.WriteBuffer = cmp.Or(s.writeBuffer, 64<<10)
-					c.SlowScan = -1 // no scan is slow in virtual time
 					if seed%2 == 0 && !s.normalCaches {
 						c.CacheBytes = 4 << 10 // so that many keys have only their digest cached
 					}

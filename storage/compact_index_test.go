@@ -2,6 +2,7 @@ package storage
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -27,8 +28,9 @@ func (x rawIndex) delayScan(delay time.Duration, scan func()) {
 
 // Deleted entries beyond the reach of the scan cache are compacted, but only if that is worth its cost.
 func TestSlowRangeIsCompacted(t *testing.T) {
-	const waiting = 2 * maxHeadBytes / entryOverhead
-	const slow = 100 * time.Microsecond
+	const entryBytes = 1 << 10
+	const waiting = maxScanSpans*spanBytes/entryBytes + 8
+	const slow = 400 * time.Microsecond
 	for name, test := range map[string]struct {
 		finished  int
 		perEntry  time.Duration // that a scan spends in the database
@@ -48,7 +50,7 @@ func TestSlowRangeIsCompacted(t *testing.T) {
 			withRawIndex(t, func(t *testing.T, index rawIndex) {
 				index.space.indexCompactions.bytesWritten = test.spent
 				for i := range waiting {
-					index.write(fmt.Sprint("+b", i))
+					index.write(fmt.Sprint("+b", i, strings.Repeat("x", entryBytes)))
 				}
 				index.finishJobs("c", test.finished)
 				index.flush()

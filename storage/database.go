@@ -41,7 +41,6 @@ type database struct {
 
 	clock       func() time.Time // Config.Now
 	writeBuffer int              // Config.WriteBuffer
-	slowScan    time.Duration    // Config.SlowScan
 
 	scans     scanCache
 	slowScans slowScans
@@ -81,7 +80,7 @@ func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache
 		log:         cfg.Logger,
 		clock:       cfg.Now,
 		writeBuffer: cfg.WriteBuffer,
-		slowScan:    cfg.SlowScan,
+		scans:       scanCache{maxBytes: scanCacheBytes(cfg.CacheBytes)},
 		cache:       objectCache,
 		memory:      cfg.Memory,
 		failure:     failureState{reports: make(chan *BrokenError, 1)},

@@ -288,8 +288,7 @@ func testListAmongDeletedKeys(t *testing.T) {
 		partitions[i] = i
 	}
 	storeWithDeleted := func(keys int) *Store {
-		// The scan cache would hide the deleted keys from all listings but the first.
-		cfg := Config{Dir: t.TempDir(), SlowScan: time.Hour}
+		cfg := Config{Dir: t.TempDir()}
 		s, err := Open(cfg)
 		require.NoError(t, err)
 		require.NoError(t, s.SetPartitions(len(partitions)))
@@ -303,6 +302,7 @@ func testListAmongDeletedKeys(t *testing.T) {
 		s, err = Open(cfg)
 		require.NoError(t, err)
 		t.Cleanup(func() { mustClose(t, s) })
+		s.db.scans.limitTo(0) // it would hide the deleted keys from all listings but the first
 		return s
 	}
 	work := func(s *Store, prefix string) float64 {

@@ -56,9 +56,6 @@ func mustOpen(t testing.TB, cfg Config) *Store {
 	if _, isBenchmark := t.(*testing.B); !isBenchmark && cfg.WriteBuffer == 0 {
 		cfg.WriteBuffer = 2 << 20
 	}
-	if _, isBenchmark := t.(*testing.B); !isBenchmark && cfg.SlowScan == 0 {
-		cfg.SlowScan = -1 // what is cached must not depend on the speed of the machine
-	}
 	if cfg.Memory == nil {
 		cfg.Memory = budget.NewStage("store_memory", 64<<20) // as on a node with 1 GiB
 	}

@@ -11,9 +11,9 @@ import (
 )
 
 // goleveldb does not report how many deleted entries an iterator skips. A scan is suspected of skipping
-// many if it takes Config.SlowScan longer than expected for the entries that it returns.
+// many if it takes slowScan longer than expected for the entries that it returns.
 const (
-	defaultSlowScan  = 200 * time.Microsecond
+	slowScan         = 200 * time.Microsecond
 	scanTimePerEntry = 2 * time.Microsecond
 )
 
@@ -25,7 +25,7 @@ type scanRange struct {
 
 func (r scanRange) isEmpty() bool { return bytes.Compare(r.Start, r.Limit) >= 0 }
 
-func (r scanRange) contains(key []byte) bool {
+func rangeContains(r util.Range, key []byte) bool {
 	return bytes.Compare(r.Start, key) <= 0 && bytes.Compare(key, r.Limit) < 0
 }
 
@@ -45,11 +45,6 @@ func (r scanRange) end() []byte {
 	return r.Limit
 }
 
-// beginsIn reports whether r has the direction of other, and begins in it or at one of its bounds.
-func (r scanRange) beginsIn(other scanRange) bool {
-	return r.reverse == other.reverse && (other.contains(r.origin()) || bytes.Equal(r.origin(), other.Limit))
-}
-
 // withOrigin returns the range with another origin.
 func (r scanRange) withOrigin(bound []byte) scanRange {
 	if r.reverse {
@@ -60,28 +55,20 @@ func (r scanRange) withOrigin(bound []byte) scanRange {
 	return r
 }
 
-// withEnd returns the range with another end, which it copies.
+// withEnd returns the range with another end.
 func (r scanRange) withEnd(bound []byte) scanRange {
 	if r.reverse {
-		r.Start = bytes.Clone(bound)
+		r.Start = bound
 	} else {
-		r.Limit = bytes.Clone(bound)
+		r.Limit = bound
 	}
 	return r
 }
 
-// before returns the part of the range that a scan visits before key.
-func (r scanRange) before(key []byte) scanRange {
-	if r.reverse {
-		return r.withEnd(keyAfter(key))
-	}
-	return r.withEnd(key)
-}
-
-// through returns the part of the range that a scan visits up to and including key.
+// through returns the part of the range that a scan visits up to and including key, which it copies.
 func (r scanRange) through(key []byte) scanRange {
 	if r.reverse {
-		return r.withEnd(key)
+		return r.withEnd(bytes.Clone(key))
 	}
 	return r.withEnd(keyAfter(key))
 }
@@ -105,76 +92,67 @@ func (d *database) scanIndex(bounds util.Range, reverse bool, yield yieldEntry) 
 	if err != nil {
 		return false, d.scanError(err)
 	}
-	if scan != nil {
-		return d.scanFromHead(scan, keys, yield)
-	}
+	var found entryRange
+	defer func() { d.scans.endScan(scan, found) }()
 
-	snapshot, err := d.GetSnapshot()
-	if err != nil {
+	if err := scan.settle(); err != nil {
 		return false, d.scanError(err)
 	}
-	defer snapshot.Release()
-	more, delay, err := d.iterate(snapshot, keys, yield)
-	if delay > d.slowScan {
-		d.scans.admit(keys)
+	for _, cached := range scan.cached {
+		if more, err := cached.scan(keys, yield); err != nil || !more {
+			return false, err
+		}
 	}
+	if scan.rest.isEmpty() {
+		return true, nil
+	}
+	found, more, err = d.scanRest(scan, yield)
 	return more, err
 }
 
-// scanFromHead yields the entries of a cached head, and continues in the snapshot. It extends the head
-// by what it reads there.
-func (d *database) scanFromHead(scan *cachedScan, keys scanRange, yield yieldEntry) (more bool, err error) {
-	var extended *rangeHead
-	defer func() { d.scans.endScan(scan, extended) }()
-
-	head := &scan.head
+// settle makes the cached ranges agree with the snapshot.
+func (scan *cachedScan) settle() error {
 	for _, key := range scan.unsettled {
 		value, err := scan.snapshot.Get(key, nil)
 		deleted := errors.Is(err, leveldb.ErrNotFound)
 		if err != nil && !deleted {
-			return false, d.scanError(err)
+			return err
 		}
-		head.apply(indexEntry{key: key, value: value, deleted: deleted})
+		for i := range scan.cached {
+			scan.cached[i] = scan.cached[i].with(indexEntry{key: key, value: value, deleted: deleted})
+		}
 	}
-	if !keys.beginsIn(head.scanRange) { // those keys have shortened the head
-		more, _, err := d.iterate(scan.snapshot, keys, yield)
-		return more, err
-	}
+	return nil
+}
 
-	for _, entry := range head.entries {
-		if !keys.contains(entry.key) {
-			continue
-		}
-		if more, err := yield(entry.key, entry.value); err != nil || !more {
-			return false, err
-		}
-	}
-	rest := keys.withOrigin(head.end())
-	if rest.isEmpty() {
-		return true, nil
-	}
-
-	head.scanRange = head.withEnd(rest.end())
-	visited := rest.withEnd(rest.end())
-	more, delay, err := d.iterate(scan.snapshot, rest, func(dbKey, value []byte) (bool, error) {
-		head.apply(indexEntry{key: dbKey, value: value})
+// scanRest continues a scan in its snapshot. found is the first part of what it has read, for the cache.
+func (d *database) scanRest(scan *cachedScan, yield yieldEntry) (found entryRange, more bool, err error) {
+	visited := scan.rest
+	found.Range = scan.rest.Range
+	more, delay, err := d.iterate(scan.snapshot, scan.rest, func(dbKey, value []byte) (bool, error) {
 		more, err := yield(dbKey, value)
 		if !more {
-			visited = rest.through(dbKey)
-			if head.contains(dbKey) {
-				head.scanRange = head.through(dbKey)
+			visited = scan.rest.through(dbKey)
+		}
+		if len(found.entries) < maxFillBytes {
+			found.entries = found.entries.append(dbKey, value)
+			if !more || len(found.entries) >= maxFillBytes {
+				found.Range = scan.rest.through(dbKey).Range
 			}
 		}
 		return more, err
 	})
 	if err != nil {
-		return false, err
+		return entryRange{}, false, err
 	}
-	extended = head
-	if delay > d.slowScan {
-		d.slowScans.record(visited.Range, delay)
+	if scan.rest.reverse {
+		found.entries = found.entries.reversed()
 	}
-	return more, nil
+	isRepeated := len(scan.cached) > 0
+	if isRepeated && delay > slowScan {
+		d.slowScans.record(util.Range{Start: bytes.Clone(visited.Start), Limit: bytes.Clone(visited.Limit)}, delay)
+	}
+	return found, more, nil
 }
 
 // iterate is scanIndex without the cache. delay is the time beyond that expected for the entries.

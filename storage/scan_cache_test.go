@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -25,10 +26,9 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// TestCachedListings compares listings with what was written, in a store that caches every
-// range, while keys come and go.
+// TestCachedListings compares listings with what was written, while keys come and go.
 func TestCachedListings(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), SlowScan: -1})
+	s := mustOpen(t, Config{Dir: t.TempDir()})
 	defer mustClose(t, s)
 	random, have := rand.New(rand.NewPCG(1, 1)), map[string]bool{}
 	key := func(i int) ring.Key {
@@ -70,7 +70,7 @@ func TestCachedListings(t *testing.T) {
 // TestCachedListingsBesideWriters checks that a listing finds a key as soon as its write has returned, while
 // others fill the cache.
 func TestCachedListingsBesideWriters(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), SlowScan: -1})
+	s := mustOpen(t, Config{Dir: t.TempDir()})
 	defer mustClose(t, s)
 	list := func(name string) (found bool) {
 		err := s.Listing().Range("b", 3, "", "z", false, func(_ int, got string, _ vclock.State) bool {
@@ -218,13 +218,15 @@ func TestQueuesDoNotRereadFinishedJobs(t *testing.T) {
 	}
 }
 
-// A scan returns the entries that existed when it began, even if heads overflow, a batch is on its
+// A scan returns the entries that existed when it began, even if spans overflow or are evicted, a batch is on its
 // way to the cache, and others are written during the scan.
 func TestCachedScansReadSnapshots(t *testing.T) {
 	withRawIndex(t, func(t *testing.T, index rawIndex) {
 		random := rand.New(rand.NewPCG(1, 2))
-		padding := strings.Repeat("x", maxHeadBytes/8)
-		name := func() string { return fmt.Sprint(10+random.IntN(40), padding) }
+		name := func() string {
+			n := 10 + random.IntN(80)
+			return fmt.Sprint(n, strings.Repeat("x", n%4*spanBytes/3))
+		}
 		model := map[string]bool{}
 		move := func() *leveldb.Batch {
 			from := name()
@@ -234,7 +236,10 @@ func TestCachedScansReadSnapshots(t *testing.T) {
 			return rawBatch("-"+from, "+"+to)
 		}
 
-		for step := range 1000 {
+		for step := range 3000 {
+			if step%100 == 0 {
+				index.db.scans.limitTo(spanBytes << random.IntN(7))
+			}
 			var during func()
 			batch := move()
 			index.db.scans.beginWrite(batch)
@@ -257,11 +262,12 @@ func TestCachedScansReadSnapshots(t *testing.T) {
 			if reverse {
 				slices.Reverse(want)
 			}
-			limit := 1 + random.IntN(12)
+			limit := 1 + random.IntN(40)
 			want = want[:min(limit, len(want))]
 			got := index.scan(rawRange(bounds[0], bounds[1]), reverse, limit, during)
 			require.True(t, slices.Equal(want, got), "step %d: got %.2s, want %.2s", step, got, want)
 			endWrite()
+			index.db.scans.requireConsistent(t)
 		}
 	})
 }
@@ -269,9 +275,8 @@ func TestCachedScansReadSnapshots(t *testing.T) {
 func TestRefillIsAbandonedAfterTooManyWrites(t *testing.T) {
 	withRawIndex(t, func(t *testing.T, index rawIndex) {
 		index.write("+b")
-		index.all()
 		index.scan(rawRange("a", "z"), false, 2, func() {
-			index.finishJobs("c", maxRefillWrites/2)
+			index.finishJobs("c", maxFillWrites/2)
 			index.write("+d")
 		})
 		assert.Equal(t, []string{"b", "d"}, index.all())
@@ -290,14 +295,96 @@ func TestFailedWriteIsNotCached(t *testing.T) {
 	})
 }
 
-func TestScanCacheIsBounded(t *testing.T) {
-	for indexes, want := range map[int]int{1: maxHeadsPerIndex, 500: maxHeads} {
-		var cache scanCache
-		for i := range 2 * maxHeads {
-			prefix := record.AppendFieldKey(nil, uint64(i%indexes), fmt.Sprint(i))
-			cache.admit(scanRange{Range: *util.BytesPrefix(prefix)})
+func (c *scanCache) limitTo(maxBytes int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.maxBytes = maxBytes
+	c.evict()
+}
+
+// requireConsistent checks the accounting and the order of the spans. No scan may be running.
+func (c *scanCache) requireConsistent(t *testing.T) (spans int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	size := 0
+	for _, index := range c.indexes {
+		require.NotEmpty(t, index.spans)
+		require.Empty(t, index.filling)
+		var end []byte
+		for _, s := range index.spans {
+			require.LessOrEqual(t, bytes.Compare(end, s.Start), 0)
+			require.Negative(t, bytes.Compare(s.Start, s.Limit))
+			end = s.Limit
+			size += s.size()
+			spans++
 		}
-		heads := slices.Concat(slices.Collect(maps.Values(cache.heads))...)
-		assert.Len(t, heads, want, "%d indexes", indexes)
 	}
+	require.Equal(t, spans, c.recent.Len())
+	require.Equal(t, size, c.bytes)
+	require.LessOrEqual(t, size, c.maxBytes)
+	return spans
+}
+
+// writeNumbered adds the entries "b00000", "b00001" and so on to a table.
+func (x rawIndex) writeNumbered(count int) {
+	var changes []string
+	for i := range count {
+		changes = append(changes, fmt.Sprintf("+b%05d", i))
+	}
+	x.write(changes...)
+	x.flush()
+}
+
+func TestHotRangesNeedNoDisk(t *testing.T) {
+	withRawIndex(t, func(t *testing.T, index rawIndex) {
+		const entries = 5000
+		index.writeNumbered(entries)
+		random := rand.New(rand.NewPCG(1, 3))
+		readPages := func() {
+			for range 2000 {
+				first := random.IntN(entries - 50)
+				keys := rawRange(fmt.Sprintf("b%05d", first), fmt.Sprintf("b%05d", first+50))
+				require.Len(t, index.scan(keys, random.IntN(2) == 0, 100, nil), 50)
+			}
+		}
+		readPages()
+		assert.Less(t, index.countReads(readPages), 20)
+	})
+}
+
+func TestColdRangesDoNotEvictAQueue(t *testing.T) {
+	withRawIndex(t, func(t *testing.T, index rawIndex) {
+		index.finishJobs("a", 3000)
+		index.writeNumbered(20_000)
+		index.db.scans.limitTo(16 * spanBytes)
+		poll := func() { index.scan(rawRange("a", "az"), false, 1, nil) }
+		require.Positive(t, index.countReads(poll))
+		for i := 0; i < 20_000; i += 500 {
+			index.scan(rawRange(fmt.Sprintf("b%05d", i), "c"), false, 500, nil)
+			require.Zero(t, index.countReads(poll))
+		}
+		index.db.scans.requireConsistent(t)
+	})
+}
+
+func TestDrainedQueueLeavesOneSpan(t *testing.T) {
+	withRawIndex(t, func(t *testing.T, index rawIndex) {
+		index.writeNumbered(3000)
+		for range 300 {
+			for _, job := range index.scan(rawRange("a", "z"), false, 10, nil) {
+				index.write("-" + job)
+			}
+		}
+		assert.Empty(t, index.all())
+		assert.Equal(t, 1, index.db.scans.requireConsistent(t))
+	})
+}
+
+func TestLoadDoesNotFillTheScanCache(t *testing.T) {
+	withRawIndex(t, func(t *testing.T, index rawIndex) {
+		index.all()
+		index.writeNumbered(20_000)
+		assert.Equal(t, 1, index.db.scans.requireConsistent(t))
+		assert.Less(t, index.db.scans.bytes, 3*spanBytes)
+	})
 }
