@@ -241,7 +241,7 @@ for key in $(curl -f localhost:7070/v1/kv/catalog | jq -r '.keys[]'); do
 done`
 
 // The recipes in docs/guides print what the pages say, in every language that they show. So do the
-// other examples of the Python and TypeScript clients.
+// other examples of the clients.
 func TestApplicationRecipes(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
@@ -252,13 +252,13 @@ func TestApplicationRecipes(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cat.jpg"), make([]byte, 5<<20), 0o600))
 
 	for _, recipe := range recipes {
-		r.prints(recipe.blocks["sh"], r.bash(dir, recipe.blocks["sh"]))
+		r.prints(recipe.blocks["sh"], r.bash(dir, cliSetup()+recipe.blocks["sh"]))
 	}
 
 	t.Run("go", func(t *testing.T) {
 		r := reader{t, r.addresses}
 		r.bash(dir, foreignData)
-		parts := []string{code(setup, "go")}
+		parts := []string{code(setup, "go"), allCode(t, guides+"go-client.md", "go")}
 		for _, recipe := range recipes {
 			parts = append(parts, recipe.blocks["go"])
 		}
@@ -277,8 +277,12 @@ func TestImportExportGuide(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
 	script := joinCode(after(t, guides+"import-export.md", "# Import and export data"), "sh")
-	setup := fmt.Sprintf("exec 2>&1\nexport PATH=%q:$PATH RONDO_NODE=http://localhost:7070\n", filepath.Dir(binary))
-	r.prints(script, r.bash(t.TempDir(), setup+script))
+	r.prints(script, r.bash(t.TempDir(), "exec 2>&1\n"+cliSetup()+script))
+}
+
+// cliSetup returns the line after which a script's "rondo" is the program under test, and uses the reader's cluster.
+func cliSetup() string {
+	return fmt.Sprintf("export PATH=%q:$PATH RONDO_NODE=http://localhost:7070\n", filepath.Dir(binary))
 }
 
 // partitionRecipe is the heading of the recipe that needs a cluster of its own.
