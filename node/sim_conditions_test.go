@@ -16,7 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 )
 
-// transferOfOne is the transaction of docs/guides/transfers.md, with the key "0" as the payer.
+// transferOfOne is the transaction of docs/guides/transactions.md, with the key "0" as the payer.
 func transferOfOne(debit string, payee int, condition string) []api.TxnOperation {
 	credit := []byte(`{"n":{"$add":1}}`)
 	return []api.TxnOperation{
