@@ -327,7 +327,7 @@ ycsb-test: ## compile and test the YCSB driver, which is a module of its own
 	CGO_ENABLED=0 $(GO) -C internal/test/ycsb test -trimpath .
 
 .PHONY: bench-ycsb
-bench-ycsb: build ycsb-test ## compare with etcd under YCSB, and update docs/benchmarks.md; takes 50 minutes, needs Docker. BENCHFLAGS=-h
+bench-ycsb: build ycsb-test ## compare with etcd under YCSB, and update docs/benchmarks.md and README.md; takes 17 minutes, needs Docker. BENCHFLAGS=-h
 	CGO_ENABLED=0 $(GO) -C internal/test/ycsb/etcd build -trimpath -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
 	CGO_ENABLED=0 $(GO) -C internal/test/ycsb build -trimpath -o $(CURDIR)/bin/ycsb .
 	bin/ycsb -save $(BENCHFLAGS)

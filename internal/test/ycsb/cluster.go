@@ -2,64 +2,59 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
+	"syscall"
 	"time"
+
+	"github.com/pingcap/go-ycsb/pkg/ycsb"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 )
-
-// The systems, by their names in flags and results.
-const (
-	systemRondo        = "rondo"
-	systemHTTP         = "http"
-	systemLinearizable = "linearizable"
-	systemEtcd         = "etcd"
-	systemGateway      = "gateway"
-)
-
-var (
-	allSystems = []string{systemRondo, systemLinearizable, systemEtcd, systemHTTP, systemGateway}
-
-	systemTitles = map[string]string{
-		systemRondo:        "Rondo",
-		systemHTTP:         "Rondo, plain HTTP",
-		systemLinearizable: "Rondo, linearizable",
-		systemEtcd:         "etcd",
-		systemGateway:      "etcd, JSON gateway",
-	}
-
-	// rivals pairs each system of Rondo with the system of etcd that has the same kind of client.
-	rivals = map[string]string{
-		systemRondo:        systemEtcd,
-		systemLinearizable: systemEtcd,
-		systemHTTP:         systemGateway,
-	}
-)
-
-func isEtcd(system string) bool { return system == systemEtcd || system == systemGateway }
 
 const (
 	clusterSize  = 3
 	startTimeout = time.Minute
 )
 
-// cluster is a system that runs on three local processes, with a client.
+// system is one of the two databases.
+type system int
+
+const (
+	systemRondo system = iota
+	systemEtcd
+)
+
+func (s system) String() string { return [...]string{"Rondo", "etcd"}[s] }
+
+// clientKind says how requests reach a system. Its value is its name in the results.
+type clientKind string
+
+const (
+	goClient  clientKind = "Go"   // Rondo's with pipelining, and etcd's with gRPC
+	plainHTTP clientKind = "HTTP" // Rondo's client without pipelining, and etcd's JSON gateway
+)
+
+// cluster is a system that runs on three local processes, with its clients.
 type cluster interface {
-	// binding returns the client, which all threads share.
-	binding() binding
+	// binding returns a client for a data set, which all threads share.
+	binding(kind clientKind, set *dataSet) binding
 	nodes() []node
-	// insertBatch is a batchFunc that writes the records as the binding would.
-	insertBatch(ctx context.Context, records []record) error
-	// sendInTurn performs one of distanceOperations through the node after the one of the previous
-	// turn. A transaction writes all records, and the other operations use the first.
-	sendInTurn(ctx context.Context, turn int, operation string, records []record) error
-	// busiestNode returns the node whose loss disturbs the client most.
-	busiestNode(ctx context.Context) (node, error)
-	// compactions returns how many compactions the nodes have run since they started, without
-	// memtable flushes.
-	compactions(ctx context.Context) (int, error)
-	// stop closes the client, and returns when all nodes have ended.
+	// stop closes the clients, and returns when all nodes have ended.
 	stop() error
+}
+
+// binding is a ycsb.DB that also has requests on many keys. Each method fails if any part of its
+// request does, and is safe for concurrent use. The reads return the encoded values.
+type binding interface {
+	ycsb.DB
+	// getRange returns the first limit records with keys from start up to end, which is excluded.
+	getRange(ctx context.Context, start, end string, limit int) ([][]byte, error)
+	// getAll needs distinct keys. For one without a value, it fails or returns fewer values.
+	getAll(ctx context.Context, keys []string) ([][]byte, error)
+	// putAll need not be atomic.
+	putAll(ctx context.Context, records []record) error
+	// commit writes the records atomically. Rondo needs a linearizable bucket for that.
+	commit(ctx context.Context, records []record) error
 }
 
 // node is a process of a cluster.
@@ -69,31 +64,19 @@ type node struct {
 	pid  int
 }
 
-// keyLayout says how a system arranges the records.
-type keyLayout int
+// site is where a cluster runs.
+type site struct {
+	binary     string
+	dir        string      // for its data and logs
+	link       *wan.Link   // between the nodes; nil = none
+	containers *containers // nil = the nodes run without any
+}
 
-const (
-	hashedKeys        keyLayout = iota
-	sortedKeys                  // as scans need them
-	transactionalKeys           // in Rondo, a linearizable bucket
-)
-
-// withCluster starts a new cluster, calls use, and then removes the processes and their data.
-func withCluster(ctx context.Context, opts options, system string, layout keyLayout, use func(cluster) error) (err error) {
-	dir, err := os.MkdirTemp("", "rondo-ycsb-")
-	if err != nil {
-		return err
+func signalNodes(c cluster, signal syscall.Signal) error {
+	for _, n := range c.nodes() {
+		if err := syscall.Kill(n.pid, signal); err != nil {
+			return fmt.Errorf("node %s may have crashed: %w", n.name, err)
+		}
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-
-	var c cluster
-	if isEtcd(system) {
-		c, err = startEtcd(ctx, opts, dir, system)
-	} else {
-		c, err = startRondo(ctx, opts, dir, system, layout)
-	}
-	if err != nil {
-		return fmt.Errorf("start the cluster: %w", err)
-	}
-	return errors.Join(use(c), c.stop())
+	return nil
 }

@@ -2,26 +2,72 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
-	"log"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/client/admin"
 )
 
-const (
-	containerMiB = 1024 // memory limit of each container, including its page cache
+// containers runs each node of a cluster in a container with a memory limit, which includes the page
+// cache. The image is empty; the binary and the data are mounted at their usual paths.
+type containers struct {
+	image     string
+	memoryMiB int
+	names     map[string]string // of the containers, by the name of the node
+}
 
-	backupTimeout = 15 * time.Minute
-)
+func newContainers(memoryMiB int) (*containers, error) {
+	emptyTar := make([]byte, 1024)
+	image, err := docker(emptyTar, "import", "-")
+	if err != nil {
+		return nil, err
+	}
+	return &containers{image: image, memoryMiB: memoryMiB, names: map[string]string{}}, nil
+}
+
+// commandPrefix returns the words to put before a node's command line. A variable is NAME=value.
+func (c *containers) commandPrefix(s site, nodeName string, variables ...string) []string {
+	imageID := strings.TrimPrefix(c.image, "sha256:")
+	c.names[nodeName] = fmt.Sprintf("rondo-ycsb-%.12s-%s", imageID, nodeName)
+	limit := fmt.Sprintf("%dm", c.memoryMiB)
+	prefix := []string{
+		"docker", "run", "--name", c.names[nodeName], "--network", "host",
+		"--memory", limit, "--memory-swap", limit,
+		"--user", fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid()),
+		"--volume", s.binary + ":" + s.binary + ":ro",
+		"--volume", s.dir + ":" + s.dir,
+	}
+	for _, variable := range variables {
+		prefix = append(prefix, "--env", variable)
+	}
+	return append(prefix, c.image)
+}
+
+// pid returns the ID of a node's process. The process of its command line is only Docker's client.
+func (c *containers) pid(nodeName string) (int, error) {
+	text, err := docker(nil, "inspect", "--format", "{{.State.Pid}}", c.names[nodeName])
+	if err != nil {
+		return 0, err
+	}
+	pid, err := strconv.Atoi(text)
+	if err != nil || pid == 0 {
+		return 0, fmt.Errorf("the container of %s is not running: its process ID is %q", nodeName, text)
+	}
+	return pid, nil
+}
+
+// remove ends the nodes, and removes their containers and the image.
+func (c *containers) remove() error {
+	var errs []error
+	for _, name := range c.names {
+		_, err := docker(nil, "rm", "--force", name)
+		errs = append(errs, err)
+	}
+	_, err := docker(nil, "rmi", c.image)
+	return errors.Join(append(errs, err)...)
+}
 
 // docker runs a command of Docker, and returns its output.
 func docker(input []byte, args ...string) (string, error) {
@@ -36,120 +82,14 @@ func docker(input []byte, args ...string) (string, error) {
 	return strings.TrimSpace(string(output)), nil
 }
 
-// checkDocker fails unless Docker enforces memory and CPU limits. If it cannot, "docker run" only
-// warns.
+// checkDocker fails unless Docker enforces memory limits. If it cannot, "docker run" only warns.
 func checkDocker() error {
-	supported, err := docker(nil, "info", "--format", "{{and .MemoryLimit .CPUCfsQuota}}")
+	supported, err := docker(nil, "info", "--format", "{{.MemoryLimit}}")
 	if err != nil {
 		return err
 	}
 	if supported != "true" {
-		return errors.New("memory or CPU limits are not supported on this machine")
+		return errors.New("memory limits are not supported on this machine")
 	}
 	return nil
-}
-
-// startContainers starts the stopped nodes in containers, with a memory limit, default settings and a
-// backup location.
-func (c *rondoCluster) startContainers(ctx context.Context) error {
-	backupDir := filepath.Join(c.dir, "backups")
-	if err := os.Mkdir(backupDir, 0o755); err != nil {
-		return err
-	}
-	limit := fmt.Sprintf("%dm", containerMiB)
-	return c.runInContainers(ctx, []string{"--memory", limit, "--memory-swap", limit}, "--backup-to", backupDir)
-}
-
-// runInContainers is startNodes with a container for each node, whose limits are flags of Docker. The
-// image is empty; the binary and the data are mounted at their usual paths.
-func (c *rondoCluster) runInContainers(ctx context.Context, limits []string, flags ...string) error {
-	binary, err := exec.LookPath(c.processes[0].Binary)
-	if err != nil {
-		return err
-	}
-	binary, err = filepath.Abs(binary)
-	if err != nil {
-		return err
-	}
-	emptyTar := make([]byte, 1024)
-	c.image, err = docker(emptyTar, "import", "-")
-	if err != nil {
-		return err
-	}
-
-	for _, p := range c.processes {
-		p.Binary = binary
-		p.Prefix = []string{
-			"docker", "run", "--name", containerName(p.Name), "--network", "host",
-			"--user", fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid()),
-			"--volume", binary + ":" + binary + ":ro",
-			"--volume", c.dir + ":" + c.dir,
-		}
-		p.Prefix = append(p.Prefix, limits...)
-		p.Prefix = append(p.Prefix, c.image)
-	}
-	if err := c.startNodes(ctx, flags...); err != nil {
-		return err
-	}
-
-	// The child processes are only Docker's clients.
-	for i, n := range c.members {
-		pid, err := docker(nil, "inspect", "--format", "{{.State.Pid}}", containerName(n.name))
-		if err != nil {
-			return err
-		}
-		c.members[i].pid, err = strconv.Atoi(pid)
-		if err != nil || c.members[i].pid == 0 {
-			return fmt.Errorf("the container of %s is not running: its process ID is %q", n.name, pid)
-		}
-	}
-	return nil
-}
-
-func containerName(nodeName string) string {
-	return fmt.Sprintf("rondo-ycsb-%d-%s", os.Getpid(), nodeName)
-}
-
-// removeContainers removes what runInContainers has created, if anything.
-func (c *rondoCluster) removeContainers() error {
-	if c.image == "" {
-		return nil
-	}
-	args := []string{"rm", "--force"}
-	for _, p := range c.processes {
-		args = append(args, containerName(p.Name))
-	}
-	if _, err := docker(nil, args...); err != nil {
-		return err
-	}
-	_, err := docker(nil, "rmi", c.image)
-	return err
-}
-
-// startBackup returns the ID of a new backup job.
-func (c *rondoCluster) startBackup(ctx context.Context) (string, error) {
-	job, err := admin.StartBackup(ctx, c.bulk, api.BackupRequest{})
-	if err != nil {
-		return "", fmt.Errorf("start a backup: %w", err)
-	}
-	return job.ID, nil
-}
-
-// waitForBackup returns the number of keys that a backup job has saved.
-func (c *rondoCluster) waitForBackup(ctx context.Context, id string) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
-	defer cancel()
-	for {
-		job, err := admin.Job(ctx, c.bulk, id)
-		switch {
-		case err != nil:
-			return 0, fmt.Errorf("wait for the backup: %w", err)
-		case job.State == api.JobSucceeded:
-			return job.Progress.Keys, nil
-		case job.Ended != nil:
-			return 0, fmt.Errorf("the backup has not succeeded: %s", job.Error)
-		}
-		log.Printf("  the backup has saved %d keys", job.Progress.Keys)
-		time.Sleep(5 * time.Second)
-	}
 }

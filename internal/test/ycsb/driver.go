@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -14,54 +15,52 @@ import (
 // canceled and fail, so that a system that hangs does not hang the benchmark.
 const stallLimit = 30 * time.Second
 
-// driver sends the operations of a generator to a database from several threads. It replaces
-// go-ycsb's own runner, which counts failed operations as done and has no open loop.
-type driver struct {
+// source is a stream of requests.
+type source struct {
+	// send performs the next request. It is called by all threads.
+	send func(context.Context, binding) error
+	// generator is the one that send uses, if any. It keeps state in the context of each thread.
 	generator ycsb.Workload
-	db        ycsb.DB
-	threads   int
-	timeout   time.Duration // per operation; 0 = none
-
-	// samples is empty, with room for the samples of a run if their number is known. Copying them to a
-	// larger slice would stall all threads, and show up in the tail latency.
-	samples []sample
 }
 
-// sample describes one operation.
-type sample struct {
-	end     time.Duration // since the start of the run
-	latency time.Duration // since the operation was due
+// driver sends requests to a database from several threads. It replaces go-ycsb's own runner, which
+// counts failed operations as done and has no open loop.
+type driver struct {
+	source
+	db      binding
+	threads int
+
+	// latencies is empty, with room for those of a run if their number is known. Copying them to a
+	// larger slice would stall all threads, and show up in the tail latency.
+	latencies []time.Duration
 }
 
 // outcome is what a run did.
 type outcome struct {
-	succeeded  []sample
+	latencies  []time.Duration // of the successful requests, since they were due
 	failed     int
-	firstError error // of one of the failed operations
+	firstError error // of one of the failed requests
 	elapsed    time.Duration
+
+	// measureTurn adds these.
+	cpu         cpuUsage
+	residentMiB int // of the largest node at the end, without mapped files
 }
 
-// rate returns the successful operations per second.
+// rate returns the successful requests per second.
 func (o outcome) rate() float64 {
-	return float64(len(o.succeeded)) / o.elapsed.Seconds()
+	return float64(len(o.latencies)) / o.elapsed.Seconds()
 }
 
-// addFailures counts the failures of the warm-up before a run as its own.
-func (o *outcome) addFailures(warm outcome) {
-	o.failed += warm.failed
-	if warm.firstError != nil {
-		o.firstError = warm.firstError
-	}
+// addFailures counts the failures of another run as its own.
+func (o *outcome) addFailures(other outcome) {
+	o.failed += other.failed
+	o.firstError = cmp.Or(o.firstError, other.firstError)
 }
 
 // schedule blocks until a thread should start its next operation, and returns when that operation
 // was due. It returns false at the end of the run. It is called by all threads.
 type schedule func() (due time.Time, ok bool)
-
-// insert inserts count records as fast as possible.
-func (d driver) insert(ctx context.Context, count int) outcome {
-	return d.run(ctx, d.generator.DoInsert, times(count))
-}
 
 // times makes an operation due whenever a thread is free, until count have been due.
 func times(count int) schedule {
@@ -69,11 +68,6 @@ func times(count int) schedule {
 	return func() (time.Time, bool) {
 		return time.Now(), started.Add(1) <= int64(count)
 	}
-}
-
-// closedLoop lets each thread start an operation as soon as its previous one has returned.
-func (d driver) closedLoop(ctx context.Context, duration time.Duration) outcome {
-	return d.run(ctx, d.generator.DoTransaction, backToBack(duration))
 }
 
 // backToBack makes an operation due whenever a thread is free, for a duration from now.
@@ -89,9 +83,9 @@ func backToBack(duration time.Duration) schedule {
 // that an operation waits for a free thread is part of its latency, which avoids coordinated
 // omission. The run lasts longer than duration if the database falls behind.
 func (d driver) openLoop(ctx context.Context, rate int, duration time.Duration) outcome {
-	count := int(float64(rate) * duration.Seconds())
-	d.samples = make([]sample, 0, count)
-	return d.run(ctx, d.generator.DoTransaction, atFixedRate(ctx, rate, count))
+	count := max(int(float64(rate)*duration.Seconds()), 1)
+	d.latencies = make([]time.Duration, 0, count)
+	return d.run(ctx, atFixedRate(ctx, rate, count))
 }
 
 // atFixedRate makes rate operations due per second, until count have been due or ctx ends. Operations
@@ -123,10 +117,7 @@ func sleepUntil(t time.Time) {
 	}
 }
 
-// operation is a method of ycsb.Workload that performs one operation.
-type operation func(context.Context, ycsb.DB) error
-
-func (d driver) run(ctx context.Context, do operation, next schedule) outcome {
+func (d driver) run(ctx context.Context, next schedule) outcome {
 	// Only operations are canceled by a stall. The threads go on, and count the rest as failed.
 	operationCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -138,7 +129,7 @@ func (d driver) run(ctx context.Context, do operation, next schedule) outcome {
 		mu      sync.Mutex // guards total
 		total   outcome
 	)
-	total.succeeded = d.samples
+	total.latencies = d.latencies
 	start := time.Now()
 	record := func(due time.Time, err error) {
 		now := time.Now()
@@ -146,7 +137,7 @@ func (d driver) run(ctx context.Context, do operation, next schedule) outcome {
 		defer mu.Unlock()
 		watchdog.Reset(stallLimit)
 		if err == nil {
-			total.succeeded = append(total.succeeded, sample{end: now.Sub(start), latency: now.Sub(due)})
+			total.latencies = append(total.latencies, now.Sub(due))
 			return
 		}
 		total.failed++
@@ -155,8 +146,10 @@ func (d driver) run(ctx context.Context, do operation, next schedule) outcome {
 		}
 	}
 	for id := range d.threads {
-		threadCtx := d.generator.InitThread(operationCtx, id, d.threads)
-		threadCtx = d.db.InitThread(threadCtx, id, d.threads)
+		threadCtx := d.db.InitThread(operationCtx, id, d.threads)
+		if d.generator != nil {
+			threadCtx = d.generator.InitThread(threadCtx, id, d.threads)
+		}
 		threads.Go(func() {
 			defer d.db.CleanupThread(threadCtx)
 			for ctx.Err() == nil {
@@ -164,20 +157,11 @@ func (d driver) run(ctx context.Context, do operation, next schedule) outcome {
 				if !ok {
 					return
 				}
-				record(due, d.attempt(threadCtx, do))
+				record(due, d.send(threadCtx, d.db))
 			}
 		})
 	}
 	threads.Wait()
 	total.elapsed = time.Since(start)
 	return total
-}
-
-func (d driver) attempt(ctx context.Context, do operation) error {
-	if d.timeout == 0 {
-		return do(ctx, d.db)
-	}
-	ctx, cancel := context.WithTimeout(ctx, d.timeout)
-	defer cancel()
-	return do(ctx, d.db)
 }

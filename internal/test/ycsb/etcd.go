@@ -27,13 +27,12 @@ const (
 	etcdQuota = 8 << 30
 )
 
-// etcdCluster is a cluster of etcd with default settings except for its quota, with go-ycsb's own
-// binding and one for the JSON gateway.
+// etcdCluster is a cluster of etcd. Its settings are the defaults, except for limits that the
+// benchmark would exceed.
 type etcdCluster struct {
 	members []*etcdMember
-	admin   *clientv3.Client // asks for the members' status, and sends encoded records
-	system  string           // for which the cluster was started
-	db      ycsb.DB
+	client  *clientv3.Client // asks for the members' status, and sends the requests on many keys
+	db      ycsb.DB          // go-ycsb's own binding
 	gateway *gatewayBinding
 }
 
@@ -44,20 +43,17 @@ type etcdMember struct {
 	exited  chan struct{} // closed when the process has ended
 }
 
-func startEtcd(ctx context.Context, opts options, dir, system string) (*etcdCluster, error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
-	}
+func startEtcd(ctx context.Context, s site) (*etcdCluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	c := &etcdCluster{system: system}
-	if err := c.start(ctx, opts, dir); err != nil {
+	c := &etcdCluster{}
+	if err := c.start(ctx, s); err != nil {
 		return nil, errors.Join(err, c.stop())
 	}
 	return c, nil
 }
 
-func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error {
+func (c *etcdCluster) start(ctx context.Context, s site) error {
 	ports, err := proc.FreePorts(2 * clusterSize)
 	if err != nil {
 		return err
@@ -68,8 +64,8 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 		clientURLs = append(clientURLs, fmt.Sprintf("http://127.0.0.1:%d", ports[2*i]))
 		peerAddr := fmt.Sprintf("127.0.0.1:%d", ports[2*i+1])
 		peerURLs = append(peerURLs, "http://"+peerAddr)
-		if opts.link != nil {
-			peerAddr, err = opts.link.RelayTCP(peerAddr)
+		if s.link != nil {
+			peerAddr, err = s.link.RelayTCP(peerAddr)
 			if err != nil {
 				return err
 			}
@@ -80,20 +76,25 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 	for i, name := range names {
 		member := &etcdMember{
 			node:    node{name: name, url: clientURLs[i]},
-			logPath: filepath.Join(dir, name+".log"),
+			logPath: filepath.Join(s.dir, name+".log"),
 		}
-		err := member.start(opts.etcdBinary,
+		var command []string
+		if s.containers != nil {
+			// Rondo sets Go's soft memory limit from that of its container, and etcd must be told.
+			command = s.containers.commandPrefix(s, name, fmt.Sprintf("GOMEMLIMIT=%dMiB", s.containers.memoryMiB*4/5))
+		}
+		command = append(command, s.binary,
 			"--name", name,
-			"--data-dir", filepath.Join(dir, name),
+			"--data-dir", filepath.Join(s.dir, name),
 			"--listen-client-urls", clientURLs[i],
 			"--advertise-client-urls", clientURLs[i],
 			"--listen-peer-urls", peerURLs[i],
 			"--initial-advertise-peer-urls", advertisedURLs[i],
 			"--initial-cluster", strings.Join(initialCluster, ","),
 			fmt.Sprintf("--quota-backend-bytes=%d", etcdQuota),
-			fmt.Sprintf("--enable-pprof=%t", opts.profileDir != ""),
+			fmt.Sprintf("--max-txn-ops=%d", maxPageSize),
 		)
-		if err != nil {
+		if err := member.start(command); err != nil {
 			return err
 		}
 		c.members = append(c.members, member)
@@ -103,7 +104,7 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 	if err := os.Setenv("ETCD_CLIENT_DEBUG", "error"); err != nil {
 		return err
 	}
-	c.admin, err = clientv3.New(clientv3.Config{Endpoints: clientURLs})
+	c.client, err = clientv3.New(clientv3.Config{Endpoints: clientURLs})
 	if err != nil {
 		return err
 	}
@@ -111,27 +112,33 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 		if err := c.waitForLeader(ctx, member); err != nil {
 			return err
 		}
+		if s.containers != nil {
+			member.pid, err = s.containers.pid(member.name)
+			if err != nil {
+				return err
+			}
+		}
 	}
 	// The leader is the cheapest member to ask, because it forwards nothing.
-	leader, err := c.busiestNode(ctx)
+	leader, err := c.leader(ctx)
 	if err != nil {
 		return err
 	}
-	c.gateway = newGatewayBinding(clientURLs, leader.url, opts.threads)
+	c.gateway = newGatewayBinding(leader.url)
 	settings := map[string]string{"etcd.endpoints": strings.Join(clientURLs, ",")}
 	c.db, err = ycsb.GetDBCreator("etcd").Create(properties.LoadMap(settings))
 	return err
 }
 
 // start runs the member's process, which ends with this one.
-func (m *etcdMember) start(binary string, args ...string) error {
+func (m *etcdMember) start(command []string) error {
 	logFile, err := os.Create(m.logPath)
 	if err != nil {
 		return err
 	}
 	defer logFile.Close()
 
-	cmd := exec.Command(binary, args...)
+	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdout = logFile
 	cmd.Stderr = logFile
 	cmd.Env = filter(os.Environ(), func(variable string) bool { return !strings.HasPrefix(variable, "ETCD_") })
@@ -153,7 +160,7 @@ func (m *etcdMember) start(binary string, args ...string) error {
 func (c *etcdCluster) waitForLeader(ctx context.Context, member *etcdMember) error {
 	for {
 		attemptCtx, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
-		status, err := c.admin.Status(attemptCtx, member.url)
+		status, err := c.client.Status(attemptCtx, member.url)
 		cancel()
 		if err == nil && status.Leader != 0 {
 			return nil
@@ -169,11 +176,13 @@ func (c *etcdCluster) waitForLeader(ctx context.Context, member *etcdMember) err
 	}
 }
 
-func (c *etcdCluster) binding() binding {
-	if c.system == systemGateway {
-		return c.gateway
+func (c *etcdCluster) binding(kind clientKind, set *dataSet) binding {
+	if kind == plainHTTP {
+		gateway := *c.gateway
+		gateway.table = set.name
+		return &gateway
 	}
-	return grpcBinding{DB: c.db, client: c.admin}
+	return grpcBinding{DB: c.db, client: c.client, table: set.name}
 }
 
 func (c *etcdCluster) nodes() []node {
@@ -184,32 +193,9 @@ func (c *etcdCluster) nodes() []node {
 	return nodes
 }
 
-// insertBatch writes the records in one transaction, under the keys that the binding uses.
-func (c *etcdCluster) insertBatch(ctx context.Context, records []record) error {
-	return grpcBinding{client: c.admin}.commit(ctx, records)
-}
-
-// sendInTurn ignores the turn, because the Go client sends each request to the next member.
-func (c *etcdCluster) sendInTurn(ctx context.Context, _ int, operation string, records []record) (err error) {
-	key := string(etcdKey(bucketName, records[0].key))
-	switch operation {
-	case operationRead:
-		_, err = c.admin.Get(ctx, key)
-	case operationWrite:
-		_, err = c.admin.Put(ctx, key, string(records[0].value))
-	case operationTxn:
-		err = c.insertBatch(ctx, records)
-	}
-	return err
-}
-
-// compactions returns 0, because etcd does not compact its history by default.
-func (*etcdCluster) compactions(context.Context) (int, error) { return 0, nil }
-
-// busiestNode returns the leader. The Go client spreads its requests over all members.
-func (c *etcdCluster) busiestNode(ctx context.Context) (node, error) {
+func (c *etcdCluster) leader(ctx context.Context) (node, error) {
 	for _, member := range c.members {
-		status, err := c.admin.Status(ctx, member.url)
+		status, err := c.client.Status(ctx, member.url)
 		if err != nil {
 			return node{}, err
 		}
@@ -229,8 +215,8 @@ func (c *etcdCluster) stop() error {
 	if c.gateway != nil {
 		errs = append(errs, c.gateway.Close())
 	}
-	if c.admin != nil {
-		errs = append(errs, c.admin.Close())
+	if c.client != nil {
+		errs = append(errs, c.client.Close())
 	}
 	for _, member := range c.members {
 		err := member.process.Kill()
@@ -247,10 +233,11 @@ func (c *etcdCluster) stop() error {
 type grpcBinding struct {
 	ycsb.DB
 	client *clientv3.Client
+	table  string
 }
 
 func (b grpcBinding) getRange(ctx context.Context, start, end string, limit int) ([][]byte, error) {
-	response, err := b.client.Get(ctx, string(etcdKey(bucketName, start)), clientv3.WithRange(string(etcdKey(bucketName, end))), clientv3.WithLimit(int64(limit)))
+	response, err := b.client.Get(ctx, string(etcdKey(b.table, start)), clientv3.WithRange(string(etcdKey(b.table, end))), clientv3.WithLimit(int64(limit)))
 	if err != nil {
 		return nil, err
 	}
@@ -265,7 +252,7 @@ func (b grpcBinding) getRange(ctx context.Context, start, end string, limit int)
 func (b grpcBinding) getAll(ctx context.Context, keys []string) ([][]byte, error) {
 	var gets []clientv3.Op
 	for _, key := range keys {
-		gets = append(gets, clientv3.OpGet(string(etcdKey(bucketName, key))))
+		gets = append(gets, clientv3.OpGet(string(etcdKey(b.table, key))))
 	}
 	response, err := b.client.Txn(ctx).Then(gets...).Commit()
 	if err != nil {
@@ -287,7 +274,7 @@ func (b grpcBinding) putAll(ctx context.Context, records []record) error {
 func (b grpcBinding) commit(ctx context.Context, records []record) error {
 	var puts []clientv3.Op
 	for _, r := range records {
-		puts = append(puts, clientv3.OpPut(string(etcdKey(bucketName, r.key)), string(r.value)))
+		puts = append(puts, clientv3.OpPut(string(etcdKey(b.table, r.key)), string(r.value)))
 	}
 	_, err := b.client.Txn(ctx).Then(puts...).Commit()
 	return err

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
-	"sync/atomic"
 )
 
 // gatewayResponseBytes is enough for a response with one record, so that its buffer need not grow.
@@ -15,11 +13,11 @@ const gatewayResponseBytes = 3 << 10
 
 // gatewayBinding is the binding for etcd's JSON gateway. It has the keys, the values and the
 // linearizable reads of go-ycsb's binding for gRPC. Like Rondo's client over plain HTTP, it has one
-// HTTP/1.1 keep-alive connection for each thread, and stays with one node until that fails.
+// HTTP/1.1 keep-alive connection for each thread, and sends all requests to one node.
 type gatewayBinding struct {
-	client  *http.Client
-	urls    []string     // of the members
-	current atomic.Int32 // index of the member that gets the requests
+	client *http.Client
+	url    string
+	table  string // of the requests on many keys
 }
 
 // gatewayPair is a request for one key, or a key in a response. The gateway expects bytes in base64,
@@ -53,12 +51,9 @@ type gatewayTxn struct {
 	Operations []gatewayOperation `json:"success"`
 }
 
-// newGatewayBinding returns a binding that starts with the member at firstURL, which is one of urls.
-func newGatewayBinding(urls []string, firstURL string, threads int) *gatewayBinding {
-	transport := &http.Transport{MaxIdleConnsPerHost: threads, DisableCompression: true}
-	b := &gatewayBinding{client: &http.Client{Transport: transport}, urls: urls}
-	b.current.Store(int32(slices.Index(urls, firstURL)))
-	return b
+func newGatewayBinding(url string) *gatewayBinding {
+	transport := &http.Transport{MaxIdleConnsPerHost: singleKeyThreads, DisableCompression: true}
+	return &gatewayBinding{client: &http.Client{Transport: transport}, url: url}
 }
 
 func (b *gatewayBinding) Close() error {
@@ -111,8 +106,8 @@ func (b *gatewayBinding) Delete(ctx context.Context, table, key string) error {
 
 func (b *gatewayBinding) getRange(ctx context.Context, start, end string, limit int) ([][]byte, error) {
 	body, err := b.post(ctx, "/v3/kv/range", map[string]any{
-		"key":       etcdKey(bucketName, start),
-		"range_end": etcdKey(bucketName, end),
+		"key":       etcdKey(b.table, start),
+		"range_end": etcdKey(b.table, end),
 		"limit":     limit,
 	})
 	if err != nil {
@@ -126,7 +121,7 @@ func (b *gatewayBinding) getRange(ctx context.Context, start, end string, limit 
 func (b *gatewayBinding) getAll(ctx context.Context, keys []string) ([][]byte, error) {
 	var txn gatewayTxn
 	for _, key := range keys {
-		txn.Operations = append(txn.Operations, gatewayOperation{Get: &gatewayPair{Key: etcdKey(bucketName, key)}})
+		txn.Operations = append(txn.Operations, gatewayOperation{Get: &gatewayPair{Key: etcdKey(b.table, key)}})
 	}
 	body, err := b.post(ctx, "/v3/kv/txn", txn)
 	if err != nil {
@@ -154,7 +149,7 @@ func (b *gatewayBinding) putAll(ctx context.Context, records []record) error {
 func (b *gatewayBinding) commit(ctx context.Context, records []record) error {
 	var txn gatewayTxn
 	for _, r := range records {
-		txn.Operations = append(txn.Operations, gatewayOperation{Put: &gatewayPair{Key: etcdKey(bucketName, r.key), Value: r.value}})
+		txn.Operations = append(txn.Operations, gatewayOperation{Put: &gatewayPair{Key: etcdKey(b.table, r.key), Value: r.value}})
 	}
 	body, err := b.post(ctx, "/v3/kv/txn", txn)
 	if err != nil {
@@ -167,21 +162,18 @@ func (b *gatewayBinding) commit(ctx context.Context, records []record) error {
 	return nil
 }
 
-// post returns the body of a successful response. If the member does not respond, later requests go
-// to the next one.
+// post returns the body of a successful response.
 func (b *gatewayBinding) post(ctx context.Context, path string, message any) ([]byte, error) {
 	encoded, err := json.Marshal(message)
 	if err != nil {
 		return nil, err
 	}
-	member := b.current.Load()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, b.urls[member]+path, bytes.NewReader(encoded))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, b.url+path, bytes.NewReader(encoded))
 	if err != nil {
 		return nil, err
 	}
 	response, err := b.client.Do(request)
 	if err != nil {
-		b.current.CompareAndSwap(member, (member+1)%int32(len(b.urls)))
 		return nil, err
 	}
 	defer response.Body.Close()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -9,22 +10,31 @@ import (
 
 func TestBadFlagsAreRefused(t *testing.T) {
 	cases := map[string]string{
-		"-systems rondo,redis":               `unknown name "redis"`,
-		"-rates 1000,0":                      `"0" is not a positive whole number`,
-		"-rounds 0":                          "at least 1",
-		"-parts kill -workloads a":           "-workloads needs throughput",
-		"-render -rounds 1":                  "cannot be combined with -rounds",
-		"-save -profiles dir":                "cannot be combined with -save",
-		"-save -large-rounds 2":              "at least 3 rounds of 10s",
-		"-save -duration 3s":                 "at least 3 rounds of 10s",
-		"-profiles dir":                      "needs a single one",
-		"-parts large -records 1000":         "-records needs throughput or latency or kill",
-		"-scale-duration 5s":                 "-scale-duration needs scale-out",
-		"-tail-duration 0s":                  "at least 1s",
-		"-parts tail -sustained-duration 1m": "-sustained-duration needs sustained",
+		"-parts tail,redis":   `unknown name "redis"`,
+		"-rounds 0":           "at least 1",
+		"-slice 1ms":          "at least 200ms",
+		"-scale 0":            "above 0",
+		"-save -profiles dir": "cannot be combined with -save",
+		"-save -scale 0.1":    "must not be published",
+		"tail":                "unexpected argument",
 	}
 	for args, want := range cases {
 		_, err := parseFlags(strings.Fields(args))
 		assert.ErrorContains(t, err, want, args)
 	}
+}
+
+func TestFailedPartLosesNoOthers(t *testing.T) {
+	ending := func(name string, err error) part {
+		return part{name: name, measure: func(*benchmark, context.Context) ([]row, error) { return nil, err }}
+	}
+	b := &benchmark{options: options{parts: []part{ending("first", nil), ending("second", assert.AnError), ending("third", nil)}}}
+	var reported []string
+	err := runParts(t.Context(), b, func(name string, _ []row) error {
+		reported = append(reported, name)
+		return nil
+	})
+	assert.Equal(t, []string{"first", "third"}, reported)
+	assert.ErrorIs(t, err, assert.AnError)
+	assert.ErrorContains(t, err, "-parts second")
 }

@@ -6,38 +6,55 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// pinFiles locks the files that match the patterns in the page cache, as they appear and grow, until
-// unpin is called. Some virtual machines evict unused pages within seconds. That would hurt etcd
-// most, which has no other cache. If pinning fails, it calls abort with the reason.
-func pinFiles(abort func(error), patterns ...string) (unpin func() error) {
-	stop := make(chan struct{})
-	done := make(chan struct{})
-	pinned := pinnedFiles{}
+// pinner locks files in the page cache, as they appear and grow. Some virtual machines evict unused
+// pages within seconds. That would hurt etcd most, which has no other cache.
+type pinner struct {
+	pinned  pinnedFiles
+	stopped chan struct{}
+	done    chan struct{} // closed when the pinner no longer uses pinned and failure
+	failure error
+}
+
+// startPinner pins the files that match the patterns.
+func startPinner(patterns ...string) *pinner {
+	p := &pinner{pinned: pinnedFiles{}, stopped: make(chan struct{}), done: make(chan struct{})}
 	go func() {
-		defer close(done)
+		defer close(p.done)
 		for {
-			if err := pinned.update(patterns); err != nil {
-				abort(fmt.Errorf("-pin needs root, and enough memory for all data: %w", err))
+			if err := p.pinned.update(patterns); err != nil {
+				p.failure = fmt.Errorf("-pin needs root, and enough memory for all data: %w", err)
 				return
 			}
 			select {
-			case <-stop:
+			case <-p.stopped:
 				return
 			case <-time.After(time.Second):
 			}
 		}
 	}()
-	return sync.OnceValue(func() error {
-		close(stop)
-		<-done
-		return pinned.update(nil)
-	})
+	return p
+}
+
+// err returns why pinning has failed, if it has.
+func (p *pinner) err() error {
+	select {
+	case <-p.done:
+		return p.failure
+	default:
+		return nil
+	}
+}
+
+// stop releases all files.
+func (p *pinner) stop() error {
+	close(p.stopped)
+	<-p.done
+	return p.pinned.update(nil)
 }
 
 // pinnedFiles has the locked mappings of each path, which together cover a prefix of the file.
@@ -98,24 +115,5 @@ func (p pinnedFiles) extend(path string) error {
 		return err
 	}
 	p[path] = append(p[path], mapping)
-	return nil
-}
-
-// evictFiles drops the files that match a pattern from the page cache.
-func evictFiles(pattern string) error {
-	paths, err := filepath.Glob(pattern)
-	if err != nil {
-		return err
-	}
-	for _, path := range paths {
-		file, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		err = unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED)
-		if err := errors.Join(err, file.Close()); err != nil {
-			return fmt.Errorf("evict %s from the page cache: %w", path, err)
-		}
-	}
 	return nil
 }

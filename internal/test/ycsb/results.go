@@ -1,273 +1,209 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log"
+	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
+	"runtime"
 	"strings"
 	"time"
 )
 
-// The files that publish writes, relative to the documentation's directory.
+// The files that publish writes, relative to the root of the repository.
 const (
-	pageFile    = "benchmarks.md"
-	assetDir    = "benchmarks"
-	resultsFile = assetDir + "/ycsb.json"
+	readmeFile  = "README.md"
+	pageFile    = "docs/benchmarks.md"
+	resultsFile = "docs/benchmarks/ycsb.json"
+	chartFile   = "docs/benchmarks/ratios.svg"
 )
 
-// results holds the parts that were measured. The others are nil.
-type results struct {
-	Throughput *part[throughputRun] `json:"throughput,omitempty"`
-	Latency    *part[latencyRun]    `json:"latency,omitempty"`
-	Kill       *part[killRun]       `json:"kill,omitempty"`
+// results holds the parts that were measured, by name.
+type results map[string]partResult
 
-	ManyKeys *part[throughputRun] `json:"many_keys,omitempty"`
-
-	Distance *part[distanceRun] `json:"distance,omitempty"`
-
-	ScaleOut *part[scaleRun] `json:"scale_out,omitempty"`
-
-	Large      *part[throughputRun] `json:"large,omitempty"`
-	Tail       *part[tailRun]       `json:"tail,omitempty"`
-	Sustained  *part[sustainedRun]  `json:"sustained,omitempty"`
-	SmallCache *part[throughputRun] `json:"small_cache,omitempty"`
-	Container  *part[containerRun]  `json:"container,omitempty"`
-
-	Recovery *part[recoveryRun] `json:"recovery,omitempty"`
-
-	HeavyWriter  *part[heavyRun] `json:"heavy_writer,omitempty"`
-	BeyondMemory *part[fillRun]  `json:"beyond_memory,omitempty"`
-}
-
-// hasFailedSmallRequests ignores the build that is only there for comparison.
-func (r results) hasFailedSmallRequests() bool {
-	if r.BeyondMemory != nil && slices.ContainsFunc(r.BeyondMemory.Runs, func(run fillRun) bool { return run.FailedSmall > 0 }) {
-		return true
-	}
-	return r.HeavyWriter != nil && slices.ContainsFunc(r.HeavyWriter.Runs, func(run heavyRun) bool { return run.Current.FailedSmall > 0 })
-}
-
-// part holds the runs of one invocation, in the order of their rounds. It is replaced as a whole,
-// because only runs of the same round can be compared. The exception is in mergeHeavyRuns.
-type part[Run any] struct {
+type partResult struct {
 	Setting setting `json:"setting"`
-	Runs    []Run   `json:"runs"`
+	Rows    []row   `json:"rows"`
 }
-
-func (p *part[Run]) add(run Run) { p.Runs = append(p.Runs, run) }
 
 // setting describes how a part was measured.
 type setting struct {
-	Date    string `json:"date"`
-	Go      string `json:"go"`
-	Rondo   string `json:"rondo,omitempty"` // its version and commit
-	Etcd    string `json:"etcd,omitempty"`  // its version
-	Cores   int    `json:"cores"`
-	Rounds  int    `json:"rounds"`
-	Records int    `json:"records"`
-	Threads int    `json:"threads"`
-	// Duration is how long each workload and each rate was measured.
-	Duration string `json:"duration"`
-	// WriteDuration replaces Duration for workload A, if it is set.
-	WriteDuration string `json:"write_duration,omitempty"`
-	Pinned        bool   `json:"pinned,omitempty"` // by -pin
+	Date   string  `json:"date"`
+	Go     string  `json:"go"`
+	Commit string  `json:"commit"` // of Rondo
+	Etcd   string  `json:"etcd"`   // its version
+	Cores  int     `json:"cores"`
+	Rounds int     `json:"rounds"`
+	Slice  string  `json:"slice"`
+	Scale  float64 `json:"scale"`
+	Pinned bool    `json:"pinned"`
 }
 
-type runID struct {
-	System string `json:"system"`
-	Round  int    `json:"round"` // from 1
+// row compares the systems on one workload, with one kind of client.
+type row struct {
+	Workload string     `json:"workload"`
+	Client   clientKind `json:"client"`
+	Unit     string     `json:"unit"`
+	// Ratio is how many times better Rondo is, so it is below 1 if etcd wins.
+	Ratio  float64   `json:"ratio"`
+	Ratios []float64 `json:"ratio_by_round"`
+	Rondo  figure    `json:"rondo"`
+	Etcd   figure    `json:"etcd"`
 }
 
-func (id runID) system() string { return id.System }
-
-// throughputRun is a workload in a closed loop. Only successful operations count in its rates.
-type throughputRun struct {
-	runID
-	Workload     string  `json:"workload"`
-	OpsPerSecond float64 `json:"ops_per_second"`
-	ServerMicros float64 `json:"server_cpu_us_per_op"`
-	ClientMicros float64 `json:"client_cpu_us_per_op"`
-	Failed       int     `json:"failed"`
-	footprint
-}
-
-// footprint is the background work during a run, and the memory at its end.
-type footprint struct {
-	Compactions int `json:"compactions,omitempty"`  // of all nodes together
-	ResidentMiB int `json:"resident_mib,omitempty"` // of the largest node, without mapped files
-}
-
-// latencyRun is workload A at a fixed rate.
-type latencyRun struct {
-	runID
-	Rate         int     `json:"rate"`           // offered, per second
-	OpsPerSecond float64 `json:"ops_per_second"` // achieved
-	P50Millis    float64 `json:"p50_ms"`
-	P99Millis    float64 `json:"p99_ms"`
-	Failed       int     `json:"failed"`
-}
-
-// tailRun is a latencyRun that is long enough for higher percentiles.
-type tailRun struct {
-	latencyRun
-	P999Millis float64 `json:"p999_ms"`
-	MaxMillis  float64 `json:"max_ms"`
-	footprint
-}
-
-// containerRun is a series of workloads and a backup that all nodes have survived.
-type containerRun struct {
-	PeakMiB     []int `json:"peak_resident_mib"` // of each node
-	Compactions int   `json:"compactions"`
-	BackupKeys  int64 `json:"backup_keys"`
-	Failed      int   `json:"failed"`
-}
-
-// killRun is workload A in a closed loop while a node is killed.
-type killRun struct {
-	runID
-	OpsPerSecond []float64 `json:"ops_per_second"` // in each killInterval
+// figure is one system's side of a row. Only successful requests count in it, except in Failed.
+type figure struct {
+	Value        float64   `json:"value"`
+	Rounds       []float64 `json:"by_round"`
+	ServerMicros float64   `json:"server_cpu_us"` // per request
+	ClientMicros float64   `json:"client_cpu_us"`
 	Failed       int       `json:"failed"`
+	ResidentMiB  int       `json:"resident_mib"` // the most of any node after a turn, without mapped files
 }
 
-// killIndex is the index of the first interval after the kill.
-const killIndex = int(beforeKill / killInterval)
-
-func (r killRun) rateBefore() float64 { return mean(r.OpsPerSecond[:killIndex]) }
-
-// rateAtEnd returns the throughput of the last two seconds.
-func (r killRun) rateAtEnd() float64 {
-	const intervals = int(2 * time.Second / killInterval)
-	return mean(r.OpsPerSecond[len(r.OpsPerSecond)-intervals:])
+// find returns false if a part has no such row.
+func (r results) find(part, workload string, kind clientKind) (row, bool) {
+	for _, candidate := range r[part].Rows {
+		if candidate.Workload == workload && candidate.Client == kind {
+			return candidate, true
+		}
+	}
+	return row{}, false
 }
 
-// secondsBelowHalf returns the total time after the kill with less than half the earlier throughput.
-func (r killRun) secondsBelowHalf() float64 {
-	half := r.rateBefore() / 2
-	slow := filter(r.OpsPerSecond[killIndex:], func(rate float64) bool { return rate < half })
-	return float64(len(slow)) * killInterval.Seconds()
+// describeSetting fails if a binary cannot be run.
+func describeSetting(opts options) (setting, error) {
+	rondo, err := readVersion(opts.rondoBinary, "version", "rondo ")
+	if err != nil {
+		return setting{}, fmt.Errorf("%w; run \"make bench-ycsb\", or set -rondo", err)
+	}
+	_, commit, hasCommit := strings.Cut(rondo, "+")
+	if opts.save && !hasCommit {
+		return setting{}, fmt.Errorf("%s does not record its commit, which the page must name; build it in a Git clone with -buildvcs=true", opts.rondoBinary)
+	}
+	etcd, err := readVersion(opts.etcdBinary, "--version", "etcd Version: ")
+	if err != nil {
+		return setting{}, fmt.Errorf("%w; run \"make bench-ycsb\", or set -etcd", err)
+	}
+	return setting{
+		Date:   time.Now().Format(time.DateOnly),
+		Go:     strings.TrimPrefix(runtime.Version(), "go"),
+		Commit: commit,
+		Etcd:   etcd,
+		Cores:  runtime.NumCPU(),
+		Rounds: opts.rounds,
+		Slice:  opts.slice.String(),
+		Scale:  opts.scale,
+		Pinned: opts.pin,
+	}, nil
+}
+
+// readVersion returns the first line that a program prints, without a prefix.
+func readVersion(program, argument, prefix string) (string, error) {
+	output, err := exec.Command(program, argument).Output()
+	firstLine, _, _ := strings.Cut(string(output), "\n")
+	return strings.TrimPrefix(firstLine, prefix), err
 }
 
 // publish replaces the saved parts with those that were measured, and renders all of them.
-func publish(docsDir string, measured results) error {
-	saved, err := readResults(docsDir)
+func publish(root string, measured results) error {
+	saved, err := readResults(root)
 	if err != nil {
 		return err
 	}
-	saved.Throughput = cmp.Or(measured.Throughput, saved.Throughput)
-	saved.Latency = cmp.Or(measured.Latency, saved.Latency)
-	saved.Kill = cmp.Or(measured.Kill, saved.Kill)
-	saved.ManyKeys = cmp.Or(measured.ManyKeys, saved.ManyKeys)
-	saved.Distance = cmp.Or(measured.Distance, saved.Distance)
-	saved.ScaleOut = cmp.Or(measured.ScaleOut, saved.ScaleOut)
-	saved.Large = cmp.Or(measured.Large, saved.Large)
-	saved.Tail = cmp.Or(measured.Tail, saved.Tail)
-	saved.Sustained = cmp.Or(measured.Sustained, saved.Sustained)
-	saved.SmallCache = cmp.Or(measured.SmallCache, saved.SmallCache)
-	saved.Container = cmp.Or(measured.Container, saved.Container)
-	saved.Recovery = cmp.Or(measured.Recovery, saved.Recovery)
-	saved.HeavyWriter = mergeHeavyRuns(measured.HeavyWriter, saved.HeavyWriter)
-	saved.BeyondMemory = cmp.Or(measured.BeyondMemory, saved.BeyondMemory)
-	if saved == (results{}) {
-		return fmt.Errorf("%s has no results; measure them with -save", filepath.Join(docsDir, resultsFile))
-	}
-	if err := writeResults(docsDir, saved); err != nil {
+	maps.Copy(saved, measured)
+	if err := writeResults(root, saved); err != nil {
 		return err
 	}
-
-	pagePath := filepath.Join(docsDir, pageFile)
-	content, err := os.ReadFile(pagePath)
+	pages, err := renderPages(root, saved)
 	if err != nil {
 		return err
 	}
-	page := string(content)
-	for _, s := range append(saved.sections(), section{sectionSummary, saved.summaryTable()}) {
-		page, err = replaceSection(page, s)
-		if err != nil {
+	for name, content := range pages {
+		if err := os.WriteFile(filepath.Join(root, name), []byte(content), 0o644); err != nil {
 			return err
 		}
 	}
-	if err := os.WriteFile(pagePath, []byte(page), 0o644); err != nil {
+	if err := writeChart(filepath.Join(root, chartFile), saved); err != nil {
 		return err
 	}
-	if err := writeCharts(filepath.Join(docsDir, assetDir), saved); err != nil {
-		return err
-	}
-	log.Printf("updated %s and the files in %s", pagePath, filepath.Join(docsDir, assetDir))
+	log.Printf("updated %s, %s and %s", resultsFile, pageFile, readmeFile)
 	return nil
 }
 
-// checkPublishable fails if the saved results are unreadable, or the page lacks a marker.
-func checkPublishable(docsDir string) error {
-	if _, err := readResults(docsDir); err != nil {
+// checkPublishable fails if the saved results are unreadable, or a page lacks a marker.
+func checkPublishable(root string) error {
+	saved, err := readResults(root)
+	if err != nil {
 		return err
 	}
-	page, err := os.ReadFile(filepath.Join(docsDir, pageFile))
-	if err != nil {
-		return fmt.Errorf("%w; run from the root of the repository, or set -docs", err)
-	}
-	for _, name := range allSections {
-		if _, err := replaceSection(string(page), section{name: name}); err != nil {
-			return err
+	_, err = renderPages(root, saved)
+	return err
+}
+
+// renderPages returns the content of each page, with new text between its markers.
+func renderPages(root string, r results) (map[string]string, error) {
+	pages := map[string]string{}
+	for name, sections := range r.sections() {
+		content, err := os.ReadFile(filepath.Join(root, name))
+		if err != nil {
+			return nil, fmt.Errorf("%w; run from the root of the repository, or set -root", err)
 		}
+		page := string(content)
+		for section, markdown := range sections {
+			begin := fmt.Sprintf("<!-- begin ycsb %s -->\n", section)
+			end := fmt.Sprintf("<!-- end ycsb %s -->\n", section)
+			head, rest, hasBegin := strings.Cut(page, begin)
+			_, tail, hasEnd := strings.Cut(rest, end)
+			if !hasBegin || !hasEnd {
+				return nil, fmt.Errorf("%s needs the lines %q and %q", name, strings.TrimSpace(begin), strings.TrimSpace(end))
+			}
+			page = head + begin + "\n" + markdown + "\n" + end + tail
+		}
+		pages[name] = page
 	}
-	return nil
+	return pages, nil
 }
 
 // readResults returns no parts if none have been saved.
-func readResults(docsDir string) (results, error) {
-	path := filepath.Join(docsDir, resultsFile)
+func readResults(root string) (results, error) {
+	path := filepath.Join(root, resultsFile)
+	saved := results{}
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return results{}, nil
+		return saved, nil
 	}
 	if err != nil {
-		return results{}, err
+		return nil, err
 	}
-	var saved results
 	if err := json.Unmarshal(content, &saved); err != nil {
-		return results{}, fmt.Errorf("read %s: %w", path, err)
+		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	return saved, nil
 }
 
 var (
-	innermostObject = regexp.MustCompile(`\{[^{}]*\}`)
-	lineBreak       = regexp.MustCompile(`\n *`)
+	// innermost matches an object without objects in it, and a list of numbers.
+	innermost = regexp.MustCompile(`\{[^{}]*\}|\[[^{}\[\]]*\]`)
+	lineBreak = regexp.MustCompile(`\n *`)
 )
 
-// writeResults writes JSON with one run per line.
-func writeResults(docsDir string, r results) error {
+// writeResults writes JSON with one figure per line.
+func writeResults(root string, r results) error {
 	content, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return err
 	}
-	content = innermostObject.ReplaceAllFunc(content, func(object []byte) []byte {
-		return lineBreak.ReplaceAll(object, []byte(" "))
+	content = innermost.ReplaceAllFunc(content, func(value []byte) []byte {
+		return lineBreak.ReplaceAll(value, []byte(" "))
 	})
-	if err := os.MkdirAll(filepath.Join(docsDir, assetDir), 0o755); err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(docsDir, resultsFile), append(content, '\n'), 0o644)
-}
-
-// replaceSection replaces the text between a section's markers.
-func replaceSection(page string, s section) (string, error) {
-	begin := fmt.Sprintf("<!-- begin ycsb %s -->\n", s.name)
-	end := fmt.Sprintf("<!-- end ycsb %s -->\n", s.name)
-	head, rest, hasBegin := strings.Cut(page, begin)
-	_, tail, hasEnd := strings.Cut(rest, end)
-	if !hasBegin || !hasEnd {
-		return "", fmt.Errorf("%s needs the lines %q and %q", pageFile, strings.TrimSpace(begin), strings.TrimSpace(end))
-	}
-	return head + begin + "\n" + s.markdown + "\n" + end + tail, nil
+	return os.WriteFile(filepath.Join(root, resultsFile), append(content, '\n'), 0o644)
 }
 
 // filter returns a new slice with the elements for which keep is true.
@@ -279,26 +215,4 @@ func filter[T any](elements []T, keep func(T) bool) []T {
 		}
 	}
 	return kept
-}
-
-// medianOf returns the median of a value over runs, of which there must be at least one.
-func medianOf[Run any](runs []Run, value func(Run) float64) float64 {
-	values := make([]float64, len(runs))
-	for i, run := range runs {
-		values[i] = value(run)
-	}
-	return median(values)
-}
-
-func median(values []float64) float64 {
-	sorted := slices.Sorted(slices.Values(values))
-	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
-}
-
-func mean(values []float64) float64 {
-	var sum float64
-	for _, value := range values {
-		sum += value
-	}
-	return sum / float64(len(values))
 }

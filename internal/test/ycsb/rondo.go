@@ -7,9 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
-
-	"github.com/pingcap/go-ycsb/pkg/prop"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -17,8 +14,6 @@ import (
 )
 
 const (
-	bucketName = prop.TableNameDefault
-
 	// YCSB scans in the order of all keys, and Rondo sorts keys only within a group. For scans, all
 	// records are therefore in one group.
 	groupDelimiter = "/"
@@ -28,200 +23,131 @@ const (
 	rondoDataFiles = "*/db/*.ldb"
 )
 
-// rondoCluster is a cluster of Rondo, at first with default settings.
+// rondoCluster is a cluster of Rondo with default settings, unless it has been restarted with others.
 type rondoCluster struct {
-	dir       string
+	site      site
 	processes []*proc.Process
 	members   []node // as of the last start
-	image     string // ID of the containers' image; "" unless the nodes run in containers
-
-	db        rondoBinding   // of the system for which the cluster was started
-	plainHTTP rondoBinding   // never pipelines
-	bulk      *client.Client // for work that is not measured, and should outlast a write stall
+	clients   map[clientKind]*client.Client
 }
 
-func startRondo(ctx context.Context, opts options, dir, system string, layout keyLayout) (*rondoCluster, error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
-	}
-	processes, err := proc.Loopback(opts.rondoBinary, dir, "ycsb", clusterSize)
+func startRondo(ctx context.Context, s site) (*rondoCluster, error) {
+	processes, err := proc.Loopback(s.binary, s.dir, "ycsb", clusterSize)
 	if err != nil {
 		return nil, err
 	}
-	c := &rondoCluster{dir: dir, processes: processes}
-	if err := c.createClients(system, opts.threads); err != nil {
-		return nil, err
-	}
-	if layout == sortedKeys {
-		c.db.keyPrefix = groupPrefix
-		c.plainHTTP.keyPrefix = groupPrefix
-	}
-
+	c := &rondoCluster{site: s, processes: processes}
 	var flags []string
-	if opts.link != nil {
-		for _, p := range processes {
-			reroutes, err := opts.link.RelayNode(p)
+	for _, p := range processes {
+		if s.containers != nil {
+			p.Prefix = s.containers.commandPrefix(s, p.Name)
+		}
+		if s.link != nil {
+			reroutes, err := s.link.RelayNode(p)
 			if err != nil {
 				return nil, err
 			}
 			flags = append(flags, reroutes...)
 		}
 	}
-	if err := c.startNodes(ctx, flags...); err != nil {
-		return nil, err
-	}
-	if err := createBucket(ctx, c.db.client, system, layout); err != nil {
-		return nil, errors.Join(fmt.Errorf("create the bucket: %w", err), c.stop())
+	if err := c.start(ctx, flags...); err != nil {
+		return nil, errors.Join(err, c.stop())
 	}
 	return c, nil
 }
 
-func (c *rondoCluster) createClients(system string, threads int) (err error) {
-	var urls []string
-	for _, p := range c.processes {
-		urls = append(urls, p.URL())
-	}
-	c.db.client, err = client.New(client.Config{Nodes: urls, MaxInFlight: threads, DisablePipelining: system == systemHTTP})
-	if err != nil {
-		return err
-	}
-	c.plainHTTP.client, err = client.New(client.Config{Nodes: urls, MaxInFlight: threads, DisablePipelining: true})
-	if err != nil {
-		return err
-	}
-	c.db.client = c.db.client.WithoutOverloadRetries()
-	c.plainHTTP.client = c.plainHTTP.client.WithoutOverloadRetries()
-	c.bulk, err = client.New(client.Config{Nodes: urls, Timeout: stallLimit})
-	return err
-}
-
-// startNodes starts the stopped nodes with additional flags, and waits until they are ready.
-func (c *rondoCluster) startNodes(ctx context.Context, flags ...string) error {
+// start starts the nodes with additional flags, waits until they are ready, and creates the clients.
+func (c *rondoCluster) start(ctx context.Context, flags ...string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for _, p := range c.processes {
-		p.Args = flags
+		p.Args = append(p.Args, flags...)
 	}
 	if err := proc.StartAll(ctx, c.processes); err != nil {
 		return err
 	}
-	c.members = nil
+	var urls []string
 	for _, p := range c.processes {
-		c.members = append(c.members, node{name: p.Name, url: p.URL(), pid: p.PID()})
+		member := node{name: p.Name, url: p.URL(), pid: p.PID()}
+		if c.site.containers != nil {
+			member.pid, err = c.site.containers.pid(p.Name)
+			if err != nil {
+				return err
+			}
+		}
+		c.members = append(c.members, member)
+		urls = append(urls, member.url)
+	}
+	c.clients = map[clientKind]*client.Client{}
+	for _, kind := range bothClients {
+		created, err := client.New(client.Config{Nodes: urls, MaxInFlight: singleKeyThreads, DisablePipelining: kind == plainHTTP})
+		if err != nil {
+			return err
+		}
+		c.clients[kind] = created
 	}
 	return nil
 }
 
-// shutDownNodes stops the nodes cleanly, so that they have nothing to recover at their next start.
-func (c *rondoCluster) shutDownNodes() error {
-	return proc.StopAll(c.processes, startTimeout)
+// restart stops the nodes cleanly, and starts them with additional flags.
+func (c *rondoCluster) restart(ctx context.Context, flags ...string) error {
+	c.closeClients()
+	c.members = nil
+	if err := proc.StopAll(c.processes, startTimeout); err != nil {
+		return err
+	}
+	return c.start(ctx, flags...)
+}
+
+func (c *rondoCluster) closeClients() {
+	for _, open := range c.clients {
+		open.Close()
+	}
+	c.clients = nil
+}
+
+func (c *rondoCluster) stop() error {
+	c.closeClients()
+	return proc.KillAll(c.processes)
 }
 
 // createBucket sends only the settings that differ from the defaults.
-func createBucket(ctx context.Context, rondo *client.Client, system string, layout keyLayout) error {
+func (c *rondoCluster) createBucket(ctx context.Context, set *dataSet) error {
 	settings := map[string]string{}
-	if system == systemLinearizable || layout == transactionalKeys {
+	switch set.bucket {
+	case linearizable:
 		settings["consistency"] = "linearizable"
-	}
-	if layout == sortedKeys {
+	case sorted:
 		settings["group"] = groupDelimiter
 	}
 	body, err := json.Marshal(settings)
 	if err != nil {
 		return err
 	}
-	return rondo.Do(ctx, client.Request{Method: http.MethodPut, Path: "/v1/buckets/" + bucketName, Body: body}, nil)
+	return c.clients[goClient].Do(ctx, client.Request{Method: http.MethodPut, Path: "/v1/buckets/" + set.name, Body: body}, nil)
 }
 
-func (c *rondoCluster) binding() binding { return c.db }
+func (c *rondoCluster) binding(kind clientKind, set *dataSet) binding {
+	b := rondoBinding{client: c.clients[kind], bucket: set.name}
+	if set.bucket == sorted {
+		b.keyPrefix = groupPrefix
+	}
+	return b
+}
 
 func (c *rondoCluster) nodes() []node { return c.members }
-
-func (c *rondoCluster) insertBatch(ctx context.Context, records []record) error {
-	return rondoBinding{client: c.bulk, keyPrefix: c.db.keyPrefix}.putAll(ctx, records)
-}
-
-func (c *rondoCluster) sendInTurn(ctx context.Context, turn int, operation string, records []record) (err error) {
-	rondo := c.db.client.Prefer(turn)
-	switch operation {
-	case operationRead:
-		_, err = rondo.Get(ctx, bucketName, records[0].key)
-	case operationWrite:
-		_, err = rondo.Put(ctx, bucketName, records[0].key, records[0].value)
-	case operationTxn:
-		err = rondoBinding{client: rondo}.commit(ctx, records)
-	}
-	return err
-}
-
-// readBatch reads the keys of the records from all replicas.
-func (c *rondoCluster) readBatch(ctx context.Context, records []record) error {
-	var keys []string
-	for _, r := range records {
-		keys = append(keys, r.key)
-	}
-	_, err := rondoBinding{client: c.bulk.With(client.Options{R: "all"}), keyPrefix: c.db.keyPrefix}.getAll(ctx, keys)
-	return err
-}
-
-func (c *rondoCluster) compactions(ctx context.Context) (int, error) {
-	totals, err := c.sumMetrics(ctx, `rondo_leveldb_compactions_total{kind="table"}`)
-	if err != nil {
-		return 0, err
-	}
-	return totals[0], nil
-}
-
-// sumMetrics returns the total over all nodes for each series of counts.
-func (c *rondoCluster) sumMetrics(ctx context.Context, series ...string) ([]int, error) {
-	totals := make([]int, len(series))
-	for _, n := range c.members {
-		page, err := fetch(ctx, n.url+"/metrics")
-		if err != nil {
-			return nil, fmt.Errorf("node %s may have crashed: %w", n.name, err)
-		}
-		for i, name := range series {
-			count, err := numberAfter(string(page), name)
-			if err != nil {
-				return nil, fmt.Errorf("metrics of %s: %w", n.name, err)
-			}
-			totals[i] += count
-		}
-	}
-	return totals, nil
-}
-
-// busiestNode returns the node that coordinates the client's requests.
-func (c *rondoCluster) busiestNode(ctx context.Context) (node, error) {
-	object, err := c.db.client.Get(ctx, bucketName, "probe")
-	if err != nil {
-		return node{}, err
-	}
-	for _, n := range c.nodes() {
-		if n.url == object.Meta().From {
-			return n, nil
-		}
-	}
-	return node{}, fmt.Errorf("the response came from %q, which is not a node of the cluster", object.Meta().From)
-}
-
-func (c *rondoCluster) stop() error {
-	c.bulk.Close()
-	return errors.Join(c.db.Close(), c.plainHTTP.Close(), proc.KillAll(c.processes), c.removeContainers())
-}
 
 // rondoBinding is the binding for Rondo. It does the same work as go-ycsb's binding for etcd: a record
 // is one value, a JSON object with its fields in base64. A read decodes the whole record, and an
 // update replaces it without reading it and without a condition.
 type rondoBinding struct {
 	client    *client.Client
+	bucket    string
 	keyPrefix string // groupPrefix, or "" if the bucket has no groups
 }
 
-func (b rondoBinding) Close() error {
-	b.client.Close()
-	return nil
-}
+// Close does nothing, because the client belongs to the cluster.
+func (rondoBinding) Close() error { return nil }
 
 func (rondoBinding) InitThread(ctx context.Context, _, _ int) context.Context { return ctx }
 
@@ -259,13 +185,20 @@ func (b rondoBinding) Delete(ctx context.Context, table, key string) error {
 
 func (b rondoBinding) getRange(ctx context.Context, start, end string, limit int) ([][]byte, error) {
 	var values [][]byte
-	for object, err := range b.client.Group(ctx, bucketName, b.keyPrefix, client.Range{From: start, To: end, Limit: limit}) {
+	cursor := ""
+	for {
+		page, err := b.client.GroupPage(ctx, b.bucket, b.keyPrefix, client.Range{From: start, To: end, Limit: limit - len(values)}, cursor)
 		if err != nil {
 			return nil, err
 		}
-		values = appendNewest(values, object.Values)
+		for i := range page.Keys {
+			values = appendNewest(values, page.Keys[i].Values)
+		}
+		cursor = page.Cursor
+		if cursor == "" || len(values) >= limit {
+			return values, nil
+		}
 	}
-	return values, nil
 }
 
 func (b rondoBinding) getAll(ctx context.Context, keys []string) ([][]byte, error) {
@@ -304,7 +237,7 @@ func (b rondoBinding) putAll(ctx context.Context, records []record) error {
 
 // sendBatch fails unless every operation succeeds.
 func (b rondoBinding) sendBatch(ctx context.Context, operations []api.Operation) ([]api.Result, error) {
-	results, err := b.client.Batch(ctx, bucketName, operations)
+	results, err := b.client.Batch(ctx, b.bucket, operations)
 	if err != nil {
 		return nil, err
 	}
@@ -319,7 +252,7 @@ func (b rondoBinding) sendBatch(ctx context.Context, operations []api.Operation)
 func (b rondoBinding) commit(ctx context.Context, records []record) error {
 	var puts []api.TxnOperation
 	for _, r := range records {
-		puts = append(puts, api.TxnOperation{Action: api.TxnPut, Bucket: bucketName, Key: api.Key(b.keyPrefix + r.key), Value: api.Value{Data: r.value}})
+		puts = append(puts, api.TxnOperation{Action: api.TxnPut, Bucket: b.bucket, Key: api.Key(b.keyPrefix + r.key), Value: api.Value{Data: r.value}})
 	}
 	_, err := b.client.Commit(ctx, puts)
 	return err

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/pprof"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -80,55 +79,23 @@ func settle(ctx context.Context, c cluster, limit time.Duration) error {
 	return ctx.Err()
 }
 
-// Fields of /proc/PID/status.
-const (
-	// ownResident leaves out mapped files, because etcd maps its database and Rondo does not.
-	ownResident  = "RssAnon:"
-	peakResident = "VmHWM:"
-)
-
-// readMemoryMiB returns a field of each node's /proc/PID/status. It fails if a node has ended.
-func readMemoryMiB(c cluster, field string) ([]int, error) {
-	var sizes []int
+// largestResidentMiB returns the resident memory of the largest node. It leaves out mapped files,
+// because etcd maps its database, and Rondo reads its own through the page cache.
+func largestResidentMiB(c cluster) (int, error) {
+	largest := 0
 	for _, n := range c.nodes() {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.pid))
 		if err != nil {
-			return nil, fmt.Errorf("node %s may have crashed: %w", n.name, err)
+			return 0, fmt.Errorf("node %s may have crashed: %w", n.name, err)
 		}
-		kibibytes, err := numberAfter(string(status), field)
-		if err != nil {
-			return nil, fmt.Errorf("node %s may have crashed: %w", n.name, err)
+		_, field, _ := strings.Cut(string(status), "RssAnon:")
+		var kibibytes int
+		if _, err := fmt.Sscan(field, &kibibytes); err != nil {
+			return 0, fmt.Errorf("node %s may have crashed: %w", n.name, err)
 		}
-		sizes = append(sizes, kibibytes>>10)
+		largest = max(largest, kibibytes>>10)
 	}
-	return sizes, nil
-}
-
-// numberAfter is floatAfter for whole numbers, which metrics show with an exponent from a million.
-func numberAfter(text, name string) (int, error) {
-	number, err := floatAfter(text, name)
-	return int(number), err
-}
-
-// floatAfter returns the second word of the line whose first word is name.
-func floatAfter(text, name string) (float64, error) {
-	for line := range strings.Lines(text) {
-		words := strings.Fields(line)
-		if len(words) >= 2 && words[0] == name {
-			return strconv.ParseFloat(words[1], 64)
-		}
-	}
-	return 0, fmt.Errorf("no line begins with %s", name)
-}
-
-// readFootprint is called after a run, with the number of compactions before it.
-func readFootprint(ctx context.Context, c cluster, compactionsBefore int) (footprint, error) {
-	resident, err := readMemoryMiB(c, ownResident)
-	if err != nil {
-		return footprint{}, err
-	}
-	compactions, err := c.compactions(ctx)
-	return footprint{Compactions: compactions - compactionsBefore, ResidentMiB: slices.Max(resident)}, err
+	return largest, nil
 }
 
 // withProfiles calls work, and writes CPU profiles to pathPrefix-client.pprof, pathPrefix-n1.pprof
