@@ -73,8 +73,7 @@ func (r *row) median() float64 {
 }
 
 // TestTable compares the cost of quorum operations with that of a bare server on the same machine.
-// It fails only if an operation fails. The figures are for docs/benchmarks.md, and are too noisy on
-// a shared machine to assert on.
+// It fails only if an operation fails. The figures are too noisy on a shared machine to assert on.
 func TestTable(t *testing.T) {
 	floor := []*proc.Process{startBaseline(t)}
 	nodes := startCluster(t, 3)
