@@ -1,6 +1,6 @@
 // Package jsontext scans JSON (RFC 8259) without decoding it. It finds where a value ends, checking
-// its syntax on the way, and which bytes of a string must be escaped. Only Unquote allocates. All
-// functions are safe for concurrent use.
+// its syntax on the way, the values at some paths, and which bytes of a string must be escaped. Only
+// Unquote and Extractor allocate. All functions are safe for concurrent use.
 package jsontext
 
 var needsEscape = func() (table [256]bool) {

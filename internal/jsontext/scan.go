@@ -70,24 +70,26 @@ func skipSpace(b []byte, i int) int {
 
 // skipValue skips a value and the white space around it.
 func skipValue(b []byte, i, depthLeft int) int {
-	i = skipSpace(b, i)
+	return skipSpace(b, skipBareValue(b, skipSpace(b, i), depthLeft))
+}
+
+// skipBareValue skips a value without white space around it.
+func skipBareValue(b []byte, i, depthLeft int) int {
 	switch byteAt(b, i) {
 	case '"':
-		i = skipString(b, i)
+		return skipString(b, i)
 	case '{':
-		i = skipList(b, i, depthLeft, '}', skipField)
+		return skipList(b, i, depthLeft, '}', skipField)
 	case '[':
-		i = skipList(b, i, depthLeft, ']', skipValue)
+		return skipList(b, i, depthLeft, ']', skipValue)
 	case 't':
-		i = skipLiteral(b, i, "true")
+		return skipLiteral(b, i, "true")
 	case 'f':
-		i = skipLiteral(b, i, "false")
+		return skipLiteral(b, i, "false")
 	case 'n':
-		i = skipLiteral(b, i, "null")
-	default:
-		i = skipNumber(b, i)
+		return skipLiteral(b, i, "null")
 	}
-	return skipSpace(b, i)
+	return skipNumber(b, i)
 }
 
 // skipList skips an object or an array.
@@ -117,15 +119,25 @@ func skipList(b []byte, i, depthLeft int, closing byte, skipElement func(b []byt
 
 // skipField skips a name, a colon and a value, and the white space around them.
 func skipField(b []byte, i, depthLeft int) int {
-	i = skipSpace(b, i)
-	if byteAt(b, i) != '"' {
-		return malformed
+	_, i = cutName(b, i)
+	if i < 0 {
+		return i
 	}
-	i = skipSpace(b, skipString(b, i))
-	if byteAt(b, i) != ':' {
-		return malformed
+	return skipValue(b, i, depthLeft)
+}
+
+// cutName skips the name of a field, the white space around it and the colon. It also returns the name.
+func cutName(b []byte, i int) (quoted []byte, next int) {
+	start := skipSpace(b, i)
+	if byteAt(b, start) != '"' {
+		return nil, malformed
 	}
-	return skipValue(b, i+1, depthLeft)
+	end := skipString(b, start)
+	colon := skipSpace(b, end)
+	if byteAt(b, colon) != ':' {
+		return nil, malformed
+	}
+	return b[start:end], colon + 1
 }
 
 func skipLiteral(b []byte, i int, literal string) int {

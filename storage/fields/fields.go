@@ -1,13 +1,14 @@
 package fields
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/jsontext"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -75,20 +76,39 @@ func extractFields(object vclock.Object, indexes ...Index) (documents []map[stri
 	if object.IsDocument() {
 		return mergeableFields(object, paths)
 	}
+	extractor := jsontext.NewExtractor(splitPaths(paths))
 	for i := range object.Siblings {
-		if doc := fieldsOf(&object.Siblings[i], paths); doc != nil {
+		doc := map[string]json.RawMessage{}
+		for j, value := range selectFields(&object.Siblings[i], extractor) {
+			if value != nil {
+				doc[paths[j]] = value
+			}
+		}
+		if len(doc) > 0 {
 			documents = append(documents, doc)
 		}
 	}
 	return documents
 }
 
-// fieldsOf is selectFields for a version. It returns nil unless that is JSON.
-func fieldsOf(sibling *vclock.Sibling, paths []string) map[string]json.RawMessage {
-	if sibling.Tombstone || !api.IsJSON(sibling.ContentType) || api.CheckJSON(sibling.Value) != nil {
+// selected has the value at each path of an extractor, or nil where there is none. It is empty for a version that
+// is not JSON.
+type selected [][]byte
+
+// at returns the value of the path at a position, or nil.
+func (s selected) at(position int) json.RawMessage {
+	if len(s) == 0 {
 		return nil
 	}
-	return selectFields(sibling.Value, paths)
+	return s[position]
+}
+
+// selectFields returns the fields of a version, unless api.CheckJSON would reject it. The two cost about the same.
+func selectFields(sibling *vclock.Sibling, extractor *jsontext.Extractor) selected {
+	if sibling.Tombstone || !api.IsJSON(sibling.ContentType) || !utf8.Valid(sibling.Value) {
+		return nil
+	}
+	return extractor.Extract(sibling.Value, api.MaxJSONDepth)
 }
 
 // MayHaveFields reports whether the index entries of an object depend on its values.
@@ -118,35 +138,6 @@ func splitPaths(paths []string) [][]string {
 		names[i] = SplitPath(path)
 	}
 	return names
-}
-
-// selectFields returns the values at the paths in valid JSON. The value is nil for a path that does not
-// exist. If a name occurs more than once, the last occurrence wins.
-func selectFields(object []byte, paths []string) map[string]json.RawMessage {
-	names := splitPaths(paths)
-	fields := map[string]json.RawMessage{}
-	for name, value := range api.ObjectFields(object) {
-		for i, path := range paths {
-			if names[i][0] == name {
-				fields[path] = nestedValue(value, names[i][1:])
-			}
-		}
-	}
-	return fields
-}
-
-// nestedValue follows field names into valid JSON. It returns nil if one of them does not exist.
-func nestedValue(value []byte, names []string) json.RawMessage {
-	for _, wanted := range names {
-		var found []byte
-		for name, field := range api.ObjectFields(value) {
-			if name == wanted {
-				found = field
-			}
-		}
-		value = found
-	}
-	return bytes.TrimSpace(value)
 }
 
 // IsSortedExactly reports whether an index entry for these JSON values, one for each field, contains

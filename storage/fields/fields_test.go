@@ -276,7 +276,7 @@ func TestEveryTopLevelFieldHasAPath(t *testing.T) {
 		assert.NoError(t, ValidateDefinitions(path))
 		value, err := json.Marshal(map[string]any{name: 1, "a": map[string]int{"b": 2}})
 		require.NoError(t, err)
-		if got := selectFields(value, []string{path})[path]; string(got) != "1" {
+		if got := extractFields(siblingsOf(string(value)), Index{Fields: path})[0][path]; string(got) != "1" {
 			t.Errorf("%s selects %s in %s, want 1", path, got, value)
 		}
 	}

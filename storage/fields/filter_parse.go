@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 const (
@@ -35,7 +36,7 @@ func ParseFilter(text []byte) (*Filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Filter{paths: p.paths, condition: condition}, nil
+	return &Filter{extractor: jsontext.NewExtractor(splitPaths(p.paths)), condition: condition}, nil
 }
 
 // filterParser turns valid JSON without surrounding white space into conditions.
@@ -100,12 +101,12 @@ func (p *filterParser) parseAlternatives(list []byte, depth int) (condition, err
 
 // fieldOperators collects the operators of one field.
 type fieldOperators struct {
-	path       string
+	path       int
 	tests      []func(encoded string) bool // one member must pass them all, as it must be within both bounds of a query
 	conditions []condition                 // on the field as a whole
 }
 
-func parseOperators(path string, object []byte) (condition, error) {
+func parseOperators(path int, object []byte) (condition, error) {
 	field := fieldOperators{path: path}
 	var seen []string
 	for operator, operand := range api.ObjectFields(object) {

@@ -100,7 +100,7 @@ var badFilters = map[string]string{
 	`{"$or":{"a":1}}`:             `"$or": use an array of one or more`,
 	`{"$or":[{},{"b":{"$x":1}}]}`: `"$or": element 2: "b": "$x": unknown operator`,
 	`{"a..b":1}`:                  `"a..b": a field name is empty`,
-	`{"tags[]":1}`:                `write tags instead of tags[]`,
+	`{"tags[]":1}`:                `name the array itself`,
 
 	`{"a":"` + strings.Repeat("x", maxFilterBytes) + `"}`:          "at most 4096 bytes",
 	`{"` + strings.Repeat("a.", maxListedNames) + `a":1}`:          "at most 64 names",
@@ -155,8 +155,27 @@ func TestSelection(t *testing.T) {
 	}
 	assert.Equal(t, "{}", selected("a", `[{"a":1}]`))
 
-	for paths, want := range map[string]string{"a,a": "already selected", "a.b,a-,a": "already selected", "a,": "is empty", "a, b": "white space"} {
+	assert.Equal(t, `{"*":1,"-a":2,"b":{"c*":3}}`, selected(`."*",."-a",."b"."c*"`, `{"*":1,"-a":2,"b":{"c*":3,"d":4}}`))
+}
+
+func TestSelectionErrors(t *testing.T) {
+	for paths, want := range map[string]string{
+		"a,a":      "already selected",
+		`a,."a"`:   "already selected",
+		"a.b,a-,a": "already selected",
+		"a,":       "is empty",
+		"a, b":     "white space",
+		"*":        `values are whole; if the field really has this name, write ."*"`,
+		"b.c*":     `write ."b"."c*"`,
+		"a.*":      "no wildcards",
+		"a,-b":     `"-b": a field cannot be excluded`,
+		"a[0]":     "name the array itself",
+		`{"a":1}`:  "consists of names and dots",
+		"$.a":      "top-level field",
+		"a:desc":   "no direction",
+	} {
 		_, err := ParseSelection(paths)
-		assert.ErrorContains(t, err, want, paths)
+		require.ErrorContains(t, err, want, paths)
+		assert.NotContains(t, err.Error(), "index", paths)
 	}
 }

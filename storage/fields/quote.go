@@ -46,8 +46,8 @@ func Unquote(index string) string {
 		return index
 	}
 	return mapPaths(index, func(path string) string {
-		plain := unescapeName.Replace(strings.TrimSuffix(strings.TrimPrefix(path, quotedPrefix), `"`))
-		if checkPlainPath(plain) != nil || quoteForeignSyntax(plain) != path {
+		plain, isQuoted := unquoteNames(path)
+		if !isQuoted || quoteForeignSyntax(plain) != path {
 			return path
 		}
 		return plain
@@ -94,7 +94,15 @@ func quoteForeignSyntax(path string) string {
 	if _, advice := stripForeignSyntax(path); advice == "" {
 		return path
 	}
-	return quotedPrefix + escapeName.Replace(path) + `"`
+	return quoteNames(path)
+}
+
+func quoteNames(path string) string { return quotedPrefix + escapeName.Replace(path) + `"` }
+
+// unquoteNames is the inverse of quoteNames for a valid plain path.
+func unquoteNames(path string) (plain string, ok bool) {
+	plain = unescapeName.Replace(strings.TrimSuffix(strings.TrimPrefix(path, quotedPrefix), `"`))
+	return plain, checkPlainPath(plain) == nil && quoteNames(plain) == path
 }
 
 func mapPaths(index string, convert func(path string) string) string {

@@ -6,13 +6,15 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/jsontext"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Selection is the fields of a value that a reader wants. It is safe for concurrent use.
 type Selection struct {
-	paths []string   // sorted by their names, so that the fields of one object are adjacent
-	names [][]string // indexed like paths
+	paths     []string   // sorted by their names, so that the fields of one object are adjacent
+	names     [][]string // indexed like paths
+	extractor *jsontext.Extractor
 }
 
 // ParseSelection parses paths that are separated by commas. Its errors are meant for users.
@@ -30,17 +32,21 @@ func ParseSelection(text string) (*Selection, error) {
 			return nil, fmt.Errorf("%q is already selected by %q: omit one of them", s.paths[i], s.paths[i-1])
 		}
 	}
+	s.extractor = jsontext.NewExtractor(s.names)
 	return s, nil
 }
+
+// String returns a text that is equal for selections of the same fields, and only for those.
+func (s *Selection) String() string { return strings.Join(s.paths, ",") }
 
 // Write calls write with the consecutive parts of a JSON object that has those selected fields which a value
 // has, nested as in the value and byte for byte. It copies no field, so a part is valid only during the call.
 func (s *Selection) Write(sibling *vclock.Sibling, write func(part []byte)) {
-	doc := fieldsOf(sibling, s.paths)
+	doc := selectFields(sibling, s.extractor)
 	syntax := []byte("{")
 	var previous []string // the names of the field that was written last
 	for i, names := range s.names {
-		value := doc[s.paths[i]]
+		value := doc.at(i)
 		if len(value) == 0 {
 			continue
 		}
