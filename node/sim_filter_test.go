@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -37,7 +38,6 @@ func TestPartialValuesCannotBeWrittenBack(t *testing.T) {
 				assert.Equal(t, `{"price":4.50}`, got.value())
 				assert.Equal(t, api.Partial, got.Context)
 				assert.Contains(t, got.Body, `"version":"partial","partial":true`)
-				a.ok("n2", http.MethodGet, "kv/b/tea?fields=price", "", "If-None-Match", got.Header.Get("Etag"))
 				assert.Contains(t, a.ok("n2", http.MethodGet, "kv/b?values=true&fields=price&prefix=t", "").Body, `"context":"partial"`)
 				assert.Contains(t, a.ok("n2", http.MethodPost, "kv/b?fields=price", `[{"get":"tea"}]`).Body, `"context":"partial"`)
 
@@ -61,6 +61,40 @@ func TestPartialValuesCannotBeWrittenBack(t *testing.T) {
 				_, err = db.With(client.Options{Fields: "price"}).Update(t.Context(), "b", "tea", func(versions []api.Value) ([]byte, error) { return versions[0].Data, nil })
 				assert.ErrorContains(t, err, "Update does not support")
 				a.wantValue("n3", "kv/b/tea", storedTea)
+			})
+		})
+	}
+}
+
+func TestPartialETagChangesWithValueAndSelection(t *testing.T) {
+	for name, settings := range map[string]string{"lww": `{"resolve":"lww"}`, "linearizable": linearizableSettings} {
+		t.Run(name, func(t *testing.T) {
+			withBucket(t, settings, func(t *testing.T, a *apiTest) {
+				a.putProducts("b")
+				etagOf := func(path string) string { return a.ok("n2", http.MethodGet, path, "").Header.Get("Etag") }
+				revalidate := func(path, etag string) int {
+					return a.call("n3", http.MethodGet, path, "", "If-None-Match", etag).Status
+				}
+				const path = "kv/b/tea?fields=name,price"
+				etag := etagOf(path)
+
+				assert.Equal(t, http.StatusNotModified, revalidate(path, etag))
+				assert.Equal(t, http.StatusNotModified, revalidate("kv/b/tea?fields=price,name", etag))
+				assert.Equal(t, http.StatusOK, revalidate("kv/b/tea?fields=price", etag))
+				assert.Equal(t, http.StatusOK, revalidate("kv/b/tea", etag))
+				assert.Equal(t, http.StatusOK, revalidate(path, etagOf("kv/b/tea")))
+
+				for _, header := range []string{"If-Match", "Rondo-Context"} {
+					for _, token := range []string{etag, "W/" + etag, strings.Trim(etag, `"`)} {
+						assert.Equal(t, http.StatusBadRequest, a.call("n2", http.MethodPut, "kv/b/tea", "{}", header, token).Status, "%s: %s", header, token)
+					}
+				}
+				if settings == linearizableSettings {
+					assert.Contains(t, a.call("n2", http.MethodPut, "kv/b/tea", "{}", "If-Match", etag).Detail, "would erase the other fields")
+				}
+
+				a.ok("n1", http.MethodPut, "kv/b/tea", `{"name":"tea","price":5}`)
+				assert.Equal(t, http.StatusOK, revalidate(path, etag))
 			})
 		})
 	}

@@ -130,6 +130,9 @@ func tokenFromConditionalHeaders(header http.Header, token string, hasToken bool
 
 	// A proxy that compresses responses makes ETags weak. The revision in them is still exact.
 	revision := trimQuotes(strings.TrimPrefix(ifMatch[0], "W/"))
+	if strings.HasPrefix(revision, partialETagPrefix) {
+		return api.Partial, true, nil // decodeContext explains why it is refused
+	}
 	isNumber := revision != "" && strings.Trim(revision, "0123456789") == ""
 	if !isNumber && revision != api.NoContext && revision != api.Exists {
 		return "", false, problem.Invalid(`If-Match: %s: send one ETag of this key exactly as it was received, such as "1797000000000000001", or * if the key must exist`, problem.QuoteInput(ifMatch[0]))

@@ -88,15 +88,15 @@ func sendReadResult(c *call.Call, query *KeyQuery, result *quorum.ReadResult) er
 	}
 
 	etag, token := setObjectHeaders(c, result.Object, valueCount)
-	isUnchanged := etagMatches(c.Request.Header["If-None-Match"], etag)
 	if query.view.fields != nil {
 		// A script that copied a missing header would send none, and so make a blind write.
 		token = api.Partial
+		etag = partialETag(etag, query.view.fields)
 		c.Response.Header().Set("Rondo-Context", token)
-		c.Response.Header().Set("Etag", `"`+token+`"`) // never matches, because it is the same for all values
+		c.Response.Header().Set("Etag", etag)
 	}
 	switch {
-	case isUnchanged:
+	case etagMatches(c.Request.Header["If-None-Match"], etag):
 		c.Response.Status = http.StatusNotModified
 		c.Response.SendHeader()
 	case query.raw:

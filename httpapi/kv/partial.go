@@ -5,8 +5,20 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
+
+// partialETagPrefix begins the ETag of a partial value, after the quote.
+const partialETagPrefix = api.Partial + "-"
+
+// partialETag returns the ETag for some fields of the object with the ETag whole. It is a hash, because whole may be
+// a revision, which a write would accept.
+func partialETag(whole string, selection *fields.Selection) string {
+	digest := ring.Digest([]byte(whole + selection.String()))
+	return `"` + partialETagPrefix + string(appendHex(nil, digest)) + `"`
+}
 
 // writePartial adds the JSON object for the selected fields of one value, and its metadata. Imports and
 // restores refuse the field "partial", and the version is withheld because a revision is a context too.

@@ -42,7 +42,7 @@ func ParseReadQuery(c *call.Call) KeyQuery {
 		c.Query.RecordError(problem.Invalid("preview does not work with raw=true: send a Range header to read a part of a raw value"))
 	}
 	if query.view.fields != nil && (query.raw || query.wait > 0) {
-		c.Query.RecordError(problem.Invalid("fields returns a partial value, which has no ETag to wait for, and must not pass for the stored one: omit raw and wait"))
+		c.Query.RecordError(problem.Invalid("fields returns a partial value, which must not pass for the stored one, and cannot be waited for: omit raw and wait"))
 	}
 	return query
 }
