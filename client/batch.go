@@ -27,6 +27,9 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 	if err := c.options.checkBatch(); err != nil {
 		return nil, err
 	}
+	if err := c.options.rejectFields("a Batch without gets"); err != nil && !slices.ContainsFunc(operations, isGet) {
+		return nil, err
+	}
 	c = c.beginCall(ctx)
 	results, err := c.sendBatchRound(ctx, bucket, operations)
 	if err != nil {
@@ -51,6 +54,8 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 	}
 	return results, nil
 }
+
+func isGet(o api.Operation) bool { return o.Get }
 
 func isServerError(result api.Result) bool {
 	return result.Status >= http.StatusInternalServerError
@@ -153,7 +158,7 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 	r := c.newKeyRequest(http.MethodPost, bucket, "")
 	r.Path = strings.TrimSuffix(r.Path, "/")
 	r.Query.Del("ttl") // each operation has its own
-	if slices.ContainsFunc(operations, func(o api.Operation) bool { return o.Get }) {
+	if slices.ContainsFunc(operations, isGet) {
 		if err := c.selectFields(r.Query); err != nil {
 			return nil, err
 		}

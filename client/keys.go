@@ -59,7 +59,7 @@ type Options struct {
 	// Other calls refuse it.
 	Where string
 	// Fields cuts the values of gets, batches, listings and queries down to these paths: "name,address.city".
-	// Their context is then api.Partial, which writes refuse. The gets of a Session refuse it.
+	// Their context is then api.Partial, which writes refuse. Other calls and the gets of a Session refuse it.
 	Fields string
 
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
@@ -141,6 +141,9 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 		return nil, err
 	}
 	isWrite := !isRead(r.Method)
+	if err := o.rejectFields("a write"); err != nil && isWrite {
+		return nil, err
+	}
 	causalContext := cmp.Or(o.Context, c.session.context(r.Path, r.Method))
 	patchesExisting := r.Method == http.MethodPatch && o.IfMatch == Exists
 	if o.IfAbsent && isWrite {

@@ -203,6 +203,9 @@ func (c *Client) sendListing(ctx context.Context, bucket string, query url.Value
 	if err := c.options.checkListing("a listing"); err != nil {
 		return err
 	}
+	if err := c.options.rejectFields("a listing or count without values"); err != nil && !query.Has("values") {
+		return err
+	}
 	if values := query["is"]; values != nil && len(values) == 0 {
 		return invalidArgument("Query.Is is empty, and would match every key: give it a value, or leave it nil")
 	}

@@ -43,6 +43,14 @@ func (o *Options) rejectWhere(call string) error {
 	return nil
 }
 
+// rejectFields returns an error if Fields is set, so that it cannot pass for the fields that a write changes.
+func (o *Options) rejectFields(call string) error {
+	if o.Fields != "" {
+		return unsupportedOptionError(call, "Fields", "leave it out; it only shortens the values that reads return")
+	}
+	return nil
+}
+
 // rejectAll returns an error if any option is set.
 func (o *Options) rejectAll(call string) error {
 	if *o != (Options{}) {

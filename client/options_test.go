@@ -58,6 +58,7 @@ func TestUnsupportedOptionsAreRefused(t *testing.T) {
 			"Sloppy":      {Options{Sloppy: new(true)}, "Watch"},
 			"TTL":         {Options{TTL: -1}, "Lock"},
 			"Where":       {Options{Where: `{"a":1}`}, "Get Delete Batch GetAll Watch Lock Update"},
+			"Fields":      {Options{Fields: "a"}, "Delete Batch List Watch Lock Update"},
 		} {
 			for call := range strings.FieldsSeq(test.calls) {
 				err := calls[call](c.With(test.options))
