@@ -30,3 +30,22 @@ func TestListCount(t *testing.T) {
 		assert.Equal(t, shell.ExitUsage, code, flags)
 	}
 }
+
+func TestNoMatchWithinAGrantedPrefixIsNotAnError(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("prefix") == "acme/" {
+			io.WriteString(w, `{"keys":[],"count":0,"examined":3}`)
+			return
+		}
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(http.StatusForbidden)
+		io.WriteString(w, `{"status":403,"code":"forbidden","detail":"no grant"}`)
+	}))
+	defer server.Close()
+
+	for _, command := range []string{"list", "list --count", "export"} {
+		args := append(split(command), "products", "--prefix", "acme/", "--where", `{"a":1}`)
+		_, stderr, code := rondo(t, &fake{url: server.URL}, "", args...)
+		assert.Equal(t, shell.ExitOK, code, "%s: %s", command, stderr)
+	}
+}

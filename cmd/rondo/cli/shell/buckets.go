@@ -31,6 +31,9 @@ func (s *Session) CheckHasKeys(ctx context.Context, bucket string) error {
 	}
 	defer c.Close()
 	for _, err := range c.List(ctx, bucket, "") {
+		if problem, ok := errors.AsType[*client.Error](err); ok && problem.Status == http.StatusForbidden {
+			return nil // the user may read only some prefixes, and has found nothing in one of them
+		}
 		return err // nil if this is the first key
 	}
 
