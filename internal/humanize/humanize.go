@@ -2,6 +2,7 @@
 package humanize
 
 import (
+	"encoding/binary"
 	"fmt"
 	"strconv"
 	"strings"
@@ -23,8 +24,38 @@ func Quote(s string) string {
 }
 
 // IsPrintable reports whether s is UTF-8 that consists of visible characters and spaces.
-func IsPrintable(s string) bool {
-	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
+func IsPrintable[T ~string | ~[]byte](s T) bool {
+	for {
+		s = s[PrintableASCIILength(s):]
+		if len(s) == 0 {
+			return true
+		}
+		r, size := utf8.DecodeRuneInString(string(s[:min(len(s), utf8.UTFMax)]))
+		if r == utf8.RuneError && size == 1 || !unicode.IsPrint(r) {
+			return false
+		}
+		s = s[size:]
+	}
+}
+
+// PrintableASCIILength returns the length of the longest prefix of s that has only the bytes from ' ' to '~'.
+func PrintableASCIILength[T ~string | ~[]byte](s T) int {
+	const (
+		eachByte = 0x0101010101010101
+		highBits = 0x80 * eachByte
+	)
+	length := 0
+	for ; len(s)-length >= 8; length += 8 {
+		// Only a byte outside the range gets a high bit from either operation.
+		word := binary.LittleEndian.Uint64([]byte(s[length : length+8]))
+		if ((word-' '*eachByte)|(word+eachByte))&highBits != 0 {
+			break
+		}
+	}
+	for length < len(s) && ' ' <= s[length] && s[length] <= '~' {
+		length++
+	}
+	return length
 }
 
 // Bytes formats a size: 812 B, 3.4 KiB.

@@ -78,14 +78,13 @@ func getMany(ctx context.Context, s *shell.Session, c *client.Client, f *keyFlag
 // printObjects prints keys as a table or, with -o json, as one line each.
 func printObjects(s *shell.Session, objects []api.Object) error {
 	if !s.JSON {
-		return s.PrintText(valuesText(s, objects))
+		return printValues(s, objects, true)
 	}
+	out := s.NewBufferedPrinter()
 	for i := range objects {
-		if err := s.Print(objectJSONLine(&objects[i])); err != nil {
-			return err
-		}
+		out.Print(objectJSONLine(&objects[i]))
 	}
-	return nil
+	return out.Flush()
 }
 
 // objectJSONLine encodes a key with its versions as a line of JSON. It avoids encoding/json, which

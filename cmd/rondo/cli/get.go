@@ -129,8 +129,10 @@ func printObject(s *shell.Session, object *api.Object) error {
 	newest := object.Values[0]
 
 	switch {
-	case s.JSON, s.Output == "table", interactive && hasSiblings:
-		return s.PrintResult(object, versionsText(s, object))
+	case s.JSON:
+		return s.PrintResult(object, "")
+	case s.Output == "table", interactive && hasSiblings:
+		return s.PrintText(versionsText(s, object))
 	case hasSiblings:
 		err := fmt.Errorf("%s has %d concurrent versions, so there is no single value to print", shell.Quote(string(object.Key)), len(object.Values))
 		return shell.ErrorWithExitCode(shell.ExitFailure, err, keyCommand("rondo get", "-o table --context-file FILE", object)+" shows them and how to resolve them")

@@ -174,14 +174,8 @@ func listKeys(ctx context.Context, s *shell.Session, c *client.Client, bucket st
 	}
 
 	printed := 0
-	formatKeys := func(keys []api.Key) (string, error) { return keysText(keys, s.Output) }
-	formatObjects := func(objects []api.Object) (string, error) {
-		table := valuesText(s, objects)
-		if printed > 0 {
-			_, table, _ = strings.Cut(table, "\n") // only the first page has the header
-		}
-		return table, nil
-	}
+	printKeyPage := func(keys []api.Key) error { return printKeys(s, keys) }
+	printValuePage := func(objects []api.Object) error { return printValues(s, objects, printed == 0) }
 
 	cursor := f.cursor
 	for printed < f.limit {
@@ -189,9 +183,9 @@ func listKeys(ctx context.Context, s *shell.Session, c *client.Client, bucket st
 		query.Set("limit", strconv.Itoa(min(api.MaxPageKeys, f.limit-printed)))
 		var count int
 		if f.values {
-			count, cursor, err = fetchAndPrintPage(ctx, s, c, bucket, query, formatObjects)
+			count, cursor, err = fetchAndPrintPage(ctx, s, c, bucket, query, printValuePage)
 		} else {
-			count, cursor, err = fetchAndPrintPage(ctx, s, c, bucket, query, formatKeys)
+			count, cursor, err = fetchAndPrintPage(ctx, s, c, bucket, query, printKeyPage)
 		}
 		if err != nil {
 			return err
@@ -213,47 +207,63 @@ func listKeys(ctx context.Context, s *shell.Session, c *client.Client, bucket st
 
 // fetchAndPrintPage fetches and prints one page. It returns the number of keys in it, and the
 // cursor of the next page, which is empty after the last one.
-func fetchAndPrintPage[T any](ctx context.Context, s *shell.Session, c *client.Client, bucket string, query url.Values, format func([]T) (string, error)) (count int, cursor string, err error) {
+func fetchAndPrintPage[T any](ctx context.Context, s *shell.Session, c *client.Client, bucket string, query url.Values, printText func([]T) error) (count int, cursor string, err error) {
 	page, err := admin.ListPage[T](ctx, c, bucket, query)
 	if err != nil {
 		return 0, "", err
 	}
-	text, err := format(page.Keys)
-	if err != nil {
-		return 0, "", err
-	}
-	if s.Output == "raw" {
-		err = s.Print(text) // without layout, which would change tabs and long keys
+	if s.JSON {
+		err = s.PrintResult(page, "")
 	} else {
-		err = s.PrintResult(page, text)
+		err = printText(page.Keys)
 	}
 	return len(page.Keys), page.Cursor, err
 }
 
-// keysText returns one key per line. Unless the output format is raw, unprintable keys are quoted.
-func keysText(keys []api.Key, outputFormat string) (string, error) {
+// printKeys prints one key per line. Unless the output format is raw, unprintable keys are quoted.
+func printKeys(s *shell.Session, keys []api.Key) error {
 	var text strings.Builder
 	for _, key := range keys {
 		line := string(key)
-		if outputFormat != "raw" {
+		if s.Output != "raw" {
 			line = shell.Quote(line)
 		}
 		if strings.Contains(line, "\n") {
 			err := fmt.Errorf("the list is incomplete: the key %s contains a newline, so it would look like several keys", shell.Quote(line))
-			return "", shell.ErrorWithExitCode(shell.ExitFailure, err, "use -o json, or omit -o raw to have such keys quoted")
+			return shell.ErrorWithExitCode(shell.ExitFailure, err, "use -o json, or omit -o raw to have such keys quoted")
 		}
 		text.WriteString(line + "\n")
 	}
-	return text.String(), nil
+	return s.Print(text.String())
 }
 
-// valuesText returns a table with a row for each version of each key.
-func valuesText(s *shell.Session, objects []api.Object) string {
+// printValues prints a table with a row for each version of each key. The values are its last column, so they
+// need no alignment, which would cost more than reading them.
+func printValues(s *shell.Session, objects []api.Object, hasHeader bool) error {
+	const placeholder = "-"
 	table := shell.NewTable("KEY", "VERSIONS", "TYPE", "BYTES", "VALUE")
 	for _, object := range objects {
 		for _, value := range object.Values {
-			table.AddRow(shell.Quote(string(object.Key)), len(object.Values), value.ContentType, len(value.Data), s.FormatValue(value))
+			table.AddRow(shell.Quote(string(object.Key)), len(object.Values), value.ContentType, len(value.Data), placeholder)
 		}
 	}
-	return table.String()
+	header, rows, hasRows := strings.Cut(shell.AlignAndWrap(table.String(), 0), "\n")
+
+	out := s.NewBufferedPrinter()
+	if hasHeader && hasRows {
+		out.Print(header, "\n")
+	}
+	for _, object := range objects {
+		for _, value := range object.Values {
+			var cells string
+			cells, rows, _ = strings.Cut(rows, placeholder+"\n")
+			out.Print(cells)
+			out.PrintValue(value)
+			if len(value.Data) == 0 && s.IsInteractive() {
+				out.Print(placeholder) // its preview is empty
+			}
+			out.Print("\n")
+		}
+	}
+	return out.Flush()
 }

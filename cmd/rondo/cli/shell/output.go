@@ -149,14 +149,18 @@ func Plural[N int | int64 | uint64](n N, noun string) string { return humanize.P
 // FormatValue returns a value as one printable line: a preview for a terminal, and otherwise all of it,
 // as a quoted Go string if necessary.
 func (s *Session) FormatValue(value api.Value) string {
-	text := string(value.Data)
+	return string(formatValue(value, s.IsInteractive()))
+}
+
+// formatValue implements FormatValue. The result may be value.Data itself.
+func formatValue(value api.Value, isTerminal bool) []byte {
 	switch {
-	case s.IsInteractive():
-		return PreviewValue(value)
-	case text != "" && humanize.IsPrintable(text):
-		return text
+	case isTerminal:
+		return []byte(PreviewValue(value))
+	case len(value.Data) > 0 && humanize.IsPrintable(value.Data):
+		return value.Data
 	}
-	return strconv.Quote(text)
+	return strconv.AppendQuote(nil, string(value.Data))
 }
 
 // PreviewValue returns the beginning of a value as one printable line, or its size if it is binary.
