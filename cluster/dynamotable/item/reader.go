@@ -215,11 +215,33 @@ func plainLength(s string) int {
 	length := 0
 	for len(s)-length >= 8 && jsontext.IsPlainWord(binary.LittleEndian.Uint64([]byte(s[length:length+8]))) {
 		length += 8
+		for length%blockSize == 0 && len(s)-length >= blockSize && isPlainBlock(s[length:length+blockSize]) {
+			length += blockSize
+		}
 	}
 	for length < len(s) && !jsontext.NeedsEscape(s[length]) {
 		length++
 	}
 	return length
+}
+
+// blockSize is how many bytes plainLength tests at once, after it has found that many without an escape.
+const blockSize = 512
+
+// isPlainBlock reports whether none of blockSize bytes needs an escape. It is faster than testing each word,
+// because IndexByte uses vector instructions.
+func isPlainBlock(block string) bool {
+	const eachByte = 0x0101010101010101
+	controlsAt := func(i int) uint64 {
+		word := binary.LittleEndian.Uint64([]byte(block[i : i+8]))
+		return (word - ' '*eachByte) &^ word // has a high bit only if a byte is below ' '
+	}
+	block = block[:blockSize]
+	var controls uint64
+	for i := 0; i <= blockSize-32; i += 32 {
+		controls |= controlsAt(i) | controlsAt(i+8) | controlsAt(i+16) | controlsAt(i+24)
+	}
+	return controls&(0x80*eachByte) == 0 && strings.IndexByte(block, '"') < 0 && strings.IndexByte(block, '\\') < 0
 }
 
 // Text reads a string.

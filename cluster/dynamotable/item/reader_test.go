@@ -1,8 +1,11 @@
 package item
 
 import (
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The scan of eight bytes at a time finds every byte that needs an escape, wherever it is.
@@ -22,6 +25,30 @@ func TestPlainLengthFindsEveryEscape(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestPlainLengthFindsEscapesInBlocks(t *testing.T) {
+	const length = 3*blockSize + 11
+	for _, filler := range []string{" ", "\x80", "\xff"} {
+		require.Equal(t, length, plainLength(strings.Repeat(filler, length)))
+		for position := range length {
+			for _, c := range []string{"\x00", "\x1f", `"`, `\`} {
+				text := strings.Repeat(filler, position) + c + strings.Repeat(filler, length-position)
+				require.Equal(t, position, plainLength(text), "%q among %q", c, filler)
+			}
+		}
+	}
+}
+
+func BenchmarkPlainLength(b *testing.B) {
+	for _, length := range []int{10, 100, 100_000} {
+		b.Run(strconv.Itoa(length), func(b *testing.B) {
+			text := strings.Repeat("x", length)
+			for b.Loop() {
+				plainLength(text)
+			}
+		})
 	}
 }
 
