@@ -283,8 +283,11 @@ class Queries(Case):
 
     def test_page_ends_after_a_megabyte(self):
         fill(shared, [{"pk": self.pk, "sk": n, "data": "x" * 390_000} for n in range(5)])
-        got = pages("query", shared, KeyConditionExpression=Key("pk").eq(self.pk), Select="COUNT")
+        in_group = Key("pk").eq(self.pk)
+        got = pages("query", shared, KeyConditionExpression=in_group, ProjectionExpression="sk")
         self.assertEqual([page["Count"] for page in got], [3, 2])
+        got = pages("query", shared, KeyConditionExpression=in_group, Select="COUNT")
+        self.assertEqual([page["Count"] for page in got], [5])  # it reads only the keys
 
     def test_global_index(self):
         items = [{"pk": str(n), "sk": 0, "color": self.pk, "weight": n // 3} for n in range(9)]
