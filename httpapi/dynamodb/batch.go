@@ -241,6 +241,13 @@ func (b *batch) appendResponses(reads []quorum.Read) error {
 	for _, t := range b.tables {
 		b.beginField(t.requestedName)
 		b.appendText("[")
+		if t.params.projection == nil {
+			size := 0
+			for i := range t.entries {
+				size += storedSize(reads[i].Result.Object)
+			}
+			b.expectItems(min(size, maxBatchResponse-len(b.Response.Buf)))
+		}
 		for i := range t.entries {
 			if err := b.appendResponse(t, &t.entries[i], &reads[i]); err != nil {
 				return err

@@ -90,6 +90,9 @@ func (x *operationCall) getItem() error {
 	}
 
 	x.beginResponse()
+	if x.params.projection == nil {
+		x.expectItems(storedSize(result.Object))
+	}
 	if found != nil {
 		x.beginField("Item")
 		x.appendItem(x.params.projection.Apply(found))

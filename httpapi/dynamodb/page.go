@@ -19,6 +19,10 @@ import (
 // maxPageBytes is the size of the items read, before the filter, at which a page ends.
 const maxPageBytes = 1 << 20
 
+// maxListedBytes is the size of the objects at which a listing ends. They are larger than their items, and
+// one listing should be enough for a page of large ones.
+const maxListedBytes = maxPageBytes + maxPageBytes/16
+
 // A page that runs out of time before it finds an item has the cursor of its listing as its
 // LastEvaluatedKey: {"Rondo":{"M":{"Cursor":{"S":"…"}}}}. No real key has that form, because a key
 // attribute cannot be a map.
@@ -47,6 +51,10 @@ type page struct {
 	selection string   // Select, with its default
 	projected []string // the attributes that the index has; nil means all
 
+	// countsKeys is set while a count lists keys without reading their items. It reads the last item of a
+	// page, because LastEvaluatedKey needs its attributes.
+	countsKeys bool
+
 	last      item.Item // the last item that was read
 	discarded item.Item // the one before it, whose memory the next one reuses
 	scanned   int
@@ -64,7 +72,7 @@ func (x *operationCall) openPage(accepted []string) (*page, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &page{operationCall: x, table: t, options: quorum.ListOptions{Values: true, MaxBytes: maxPageBytes}}
+	p := &page{operationCall: x, table: t, options: quorum.ListOptions{Values: true, MaxBytes: maxListedBytes}}
 	if err := p.openIndex(); err != nil {
 		return nil, err
 	}
@@ -156,6 +164,7 @@ func (p *page) serve() error {
 	if err := p.checkRangeAccess(); err != nil {
 		return err
 	}
+	p.countsKeys = p.canCountKeys()
 	p.beginResponse()
 	if p.selection != selectCount {
 		p.appendText(`"Items":[`)
@@ -181,6 +190,13 @@ func (p *page) serve() error {
 	p.appendConsumption(p.consumption())
 	p.finishResponse()
 	return nil
+}
+
+// canCountKeys reports whether the response depends only on the number of items. Such a page is not limited
+// by their size.
+func (p *page) canCountKeys() bool {
+	needsItems := p.params.condition != nil || p.params.wantsConsumption() || p.index != nil
+	return p.selection == selectCount && !needsItems && !p.isSingle
 }
 
 // consumption returns the capacity that the page has used.
@@ -211,6 +227,8 @@ func (p *page) readItems() (hasMore bool, err error) {
 		switch {
 		case p.isSingle && p.last != nil:
 			return false, nil
+		case err == nil && p.countsKeys:
+			// The page can end only after it has read an item.
 		case hasAdvanced && p.isLate() && p.maySeeCursor():
 			// Otherwise no client could get past a long run of values that are skipped.
 			return true, nil
@@ -249,16 +267,22 @@ func (p *page) listOnce() error {
 	memory := p.Memory.NewSibling()
 	defer memory.Release()
 	p.options.Memory = &memory
-	p.options.Limit = min(p.room(), api.MaxPageKeys)
-	if p.options.Cursor != "" { // values that are not items may have used up the last listing
-		p.options.Limit = max(p.options.Limit, api.MaxPageKeys/10)
-	}
+	p.countsKeys = p.countsKeys && p.room() > 1 && !p.isLate()
+	p.options.Values = !p.countsKeys
+	p.options.Limit = p.listingLimit()
 	listed, err := p.config.Coordinator.List(p.ctx, p.table.bucketID, p.options)
 	if err != nil {
 		return err
 	}
 
-	for i := 0; i < len(listed.Keys) && !p.isFull(); i++ {
+	if p.countsKeys {
+		p.scanned += len(listed.Keys)
+		p.matched += len(listed.Keys)
+	}
+	if p.selection == selectProjected && p.projected == nil && p.params.condition == nil {
+		p.expectItems(listed.Size)
+	}
+	for i := 0; i < len(listed.Objects) && !p.isFull(); i++ {
 		if err := p.reserveForItem(listed.Objects[i]); err != nil {
 			return err
 		}
@@ -266,6 +290,22 @@ func (p *page) listOnce() error {
 	}
 	p.options.Cursor = listed.Cursor
 	return nil
+}
+
+// listingLimit returns how many keys the next listing asks for.
+func (p *page) listingLimit() int {
+	if p.countsKeys {
+		return min(p.room()-1, api.MaxPageKeys)
+	}
+	limit := min(p.room(), api.MaxPageKeys)
+	if p.bytesRead > 0 { // ask for a few more than would fill the page, if they are like the earlier ones
+		missing := (maxPageBytes - p.bytesRead) / max(p.bytesRead/p.scanned, 1)
+		limit = min(limit, missing+missing/4+2)
+	}
+	if p.invalid > 0 || p.index != nil && p.options.Cursor != "" { // skipped values may have used up the last listing
+		return max(limit, api.MaxPageKeys/10)
+	}
+	return limit
 }
 
 // add counts one item, and appends it to the response if it passes the filter.

@@ -214,6 +214,34 @@ func TestPagingRules(t *testing.T) {
 	c.want("Query", inA+`,"FilterExpression":"attribute_not_exists(v)"`, `{"Items":[],"Count":0,"ScannedCount":3,"LastEvaluatedKey":{"pk":{"S":"a"},"sk":{"N":"2"}}}`)
 }
 
+// A count without a filter reads only keys, but its pages end at the same items as those of any other request.
+func TestCountsHaveThePagesOfItems(t *testing.T) {
+	race.SkipSlow(t)
+	c := newTable(t, sortedTable)
+	c.putNumbered(1010, `"pk":{"S":"a"},"sk":{"N":"#"}`)
+	c.putNumbered(20, `"pk":{"S":"k#"},"sk":{"N":"0"}`)
+	type counts struct {
+		Count, ScannedCount int
+		LastEvaluatedKey    any
+	}
+	const after = `,"ExclusiveStartKey":{"pk":{"S":"a"},"sk":{"N":"7"}}`
+	for _, request := range [][2]string{
+		{"Query", inA},
+		{"Query", inA + after},
+		{"Query", inA + after + `,"ScanIndexForward":false`},
+		{"Scan", `"ConsistentRead":true`},
+		{"Scan", `"ConsistentRead":true` + after},
+		{"Scan", `"Segment":1,"TotalSegments":2`},
+	} {
+		for _, limit := range []string{"null", "1", "2", "7", "1001", "1002", "1010", "1030", "1031"} {
+			fields := request[1] + `,"Limit":` + limit
+			want := decode[counts](t, c.ok(request[0], fields))
+			got := decode[counts](t, c.ok(request[0], fields+`,"Select":"COUNT"`))
+			assert.Equal(t, want, got, "%s %s", request[0], fields)
+		}
+	}
+}
+
 func TestIndexProjections(t *testing.T) {
 	c := newTable(t, tableWith(attributes("pk:S", "sk:N", "g:S"), keySchema("pk", "sk"),
 		`"LocalSecondaryIndexes":[`+index("local", "KEYS_ONLY", "pk", "g")+`]`,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/buffers"
 )
 
 var contentType = []string{"application/x-amz-json-1.0"}
@@ -43,6 +44,22 @@ func (x *operationCall) sendJSON(document any) error {
 
 // beginResponse starts a response that is built piece by piece, and ends with finishResponse.
 func (x *operationCall) beginResponse() { x.Response.Buf = append(x.Response.Buf[:0], '{') }
+
+// expectItems makes room in the response for items of this stored size, if the node has memory to spare. A
+// buffer that grows with each item is copied many times, and cannot be reused.
+func (x *operationCall) expectItems(storedBytes int) {
+	const otherFields = 1 << 10
+	room := storedBytes + storedBytes/4 + otherFields // the wire form names the type of each value
+	if room <= cap(x.Response.Buf)-len(x.Response.Buf) {
+		return
+	}
+	held := x.Memory.Held()
+	if needed := int64(len(x.Response.Buf) + room); x.Memory.GrowSpare(needed) < needed {
+		x.Memory.Shrink(held)
+		return
+	}
+	x.Response.Buf = buffers.Grow(x.Response.Buf, room)
+}
 
 func (x *operationCall) finishResponse() {
 	x.appendText("}")

@@ -145,6 +145,14 @@ func storedValue(object vclock.Object) *vclock.Sibling {
 	return &object.Siblings[0]
 }
 
+// storedSize returns the size in bytes of the value of a linearizable key.
+func storedSize(object vclock.Object) int {
+	if value := storedValue(object); value != nil {
+		return len(value.Value)
+	}
+	return 0
+}
+
 // footprint returns the memory in bytes that decodeItem may need for an object.
 func footprint(object vclock.Object) int64 {
 	if value := storedValue(object); value != nil {
