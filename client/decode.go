@@ -55,6 +55,31 @@ func scanObject(body []byte, object *api.Object) bool {
 	return true
 }
 
+// decodeEvent decodes a line of a watch like json.Unmarshal. The result does not share the memory of line.
+func decodeEvent(line []byte) (api.WatchEvent, error) {
+	s := objectScanner{rest: line, copiesValues: true}
+	s.texts.Grow(typicalTextBytes)
+	var change api.WatchEvent
+	for name := range s.fields {
+		switch string(name) {
+		case "key":
+			s.key(&change.Key)
+		case "context":
+			change.Context = s.text()
+		case "values":
+			change.Values = s.versions()
+		default:
+			s.fail() // other events are rare
+		}
+	}
+	if s.isComplete() {
+		return change, nil
+	}
+	var event api.WatchEvent
+	err := json.Unmarshal(line, &event)
+	return event, err
+}
+
 // object consumes the response for one key, or an element of a page with values.
 func (s *objectScanner) object(o *api.Object) {
 	for name := range s.fields {

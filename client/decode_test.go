@@ -109,6 +109,25 @@ func FuzzScanObject(f *testing.F) {
 	})
 }
 
+// FuzzDecodeEvent checks that a line of a watch has the result of encoding/json, also once its buffer is reused.
+func FuzzDecodeEvent(f *testing.F) {
+	for _, line := range []string{
+		listedObject, `{"key":"a","context":"c"}`, `{"key":{"base64":"/w=="}}`, `{"key":"a","values":[]}`, `{"key":"a"`, `{}`,
+		`{"key":"a","resume_token":"t","more":true}`, `{"reset":true,"reason":"no_token"}`, `{"error":{"status":503}}`,
+	} {
+		f.Add(line)
+	}
+	f.Fuzz(func(t *testing.T, line string) {
+		var want api.WatchEvent
+		wantErr := json.Unmarshal([]byte(line), &want)
+		buffer := []byte(line)
+		got, err := decodeEvent(buffer)
+		clear(buffer)
+		require.Equal(t, wantErr == nil, err == nil, "%q: %v, but %v", line, wantErr, err)
+		require.Equal(t, want, got, "%q", line)
+	})
+}
+
 func BenchmarkDecodeResponse(b *testing.B) {
 	response := readResponse("application/json", `"value":"`+strings.Repeat("x", 1000)+`"`)
 	for name, text := range map[string]string{"known fields": response, "unknown fields": withUnknownFields(response)} {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -149,8 +148,8 @@ func (w *watcher) consumeStream(ctx context.Context, report func(error) bool) er
 			silent.Stop()
 			defer silent.Reset(watchIdleTimeout)
 			w.received = true
-			var event api.WatchEvent
-			if err := json.Unmarshal(line, &event); err != nil {
+			event, err := decodeEvent(line)
+			if err != nil {
 				return fmt.Errorf("%w: %w", errUndecodable, err)
 			}
 			if err := w.deliver(ctx, event); err != nil {
