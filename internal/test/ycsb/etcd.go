@@ -93,6 +93,8 @@ func (c *etcdCluster) start(ctx context.Context, s site) error {
 			"--initial-cluster", strings.Join(initialCluster, ","),
 			fmt.Sprintf("--quota-backend-bytes=%d", etcdQuota),
 			fmt.Sprintf("--max-txn-ops=%d", maxPageSize),
+			// By default, a pause of five seconds ends the connections between members, and loses requests.
+			"--raft-read-timeout=1h", "--raft-write-timeout=1h",
 		)
 		if err := member.start(command); err != nil {
 			return err
