@@ -45,6 +45,7 @@ func (s *Session) WithFirstNode(action ClientAction) Action {
 // Dial returns a client for the given nodes or, if there are none, for those of NodeList. It is
 // configured by the global flags. The caller must close it.
 func (s *Session) Dial(connections int, nodes ...Node) (*client.Client, error) {
+	postponeFirstCollection()
 	if s.Timeout < 0 {
 		return nil, UsageError(fmt.Errorf("--timeout %v: must be more than 0", s.Timeout))
 	}
