@@ -21,6 +21,7 @@ import (
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func TestRoundLimitsItsMemory(t *testing.T) {
@@ -189,4 +190,39 @@ func TestUnknownWriteIsNotReturnedAsUnprocessed(t *testing.T) {
 		}
 		assert.Len(t, audit.keys, 2, "%v", c.errs)
 	}
+}
+
+// slowListing is an endless table of the items k0, k1 and so on. Each listing takes a second.
+type slowListing struct {
+	Coordinator
+	listed int
+}
+
+func (l *slowListing) List(_ context.Context, _ string, options quorum.ListOptions) (page quorum.ListPage, err error) {
+	time.Sleep(time.Second)
+	for range options.Limit {
+		name := fmt.Sprint("k", l.listed)
+		l.listed++
+		page.Keys = append(page.Keys, name+"/")
+		if options.Values {
+			value := vclock.Sibling{ContentType: vclock.TypeJSON, Value: fmt.Appendf(nil, `{"pk":%q}`, name)}
+			page.Objects = append(page.Objects, vclock.Object{Siblings: []vclock.Sibling{value}})
+		}
+	}
+	page.Cursor = fmt.Sprint(l.listed)
+	return page, nil
+}
+
+func TestCountThatRunsOutOfTimeEndsAtAnItem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &call.Call{Start: time.Now(), Timeout: 5 * time.Second, Memory: budget.NewStage("test", 8<<20).NewGrant("")}
+		x := &operationCall{Call: c, config: &Config{Coordinator: &slowListing{}}, ctx: t.Context()}
+		p := &page{operationCall: x, table: counterTable, selection: selectCount, countsKeys: true}
+
+		hasMore, err := p.readItems()
+		require.NoError(t, err)
+		assert.True(t, hasMore)
+		assert.Equal(t, 3001, p.matched)
+		assert.Equal(t, "k3000", p.lastEvaluatedKey().Get("pk").Text)
+	})
 }
