@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -16,8 +17,8 @@ import (
 const maxExaminedKeys = 10_000
 
 // filteredPager builds a page for ListOptions.Where from the matches in consecutive batches, each of which
-// is an unfiltered page with values. Replicas never see the filter, so a stale one can neither hide a match
-// nor add one.
+// is an unfiltered page with values. It omits an object only if one replica has ruled it out, and the others of
+// the quorum have the same, so a stale replica can neither hide a match nor add one.
 type filteredPager struct {
 	c       *Coordinator
 	bucket  string
@@ -68,6 +69,9 @@ func (f *filteredPager) readBatch(ctx context.Context, size int) *request.Error 
 	if err != nil {
 		return err
 	}
+	if f.replicasShouldFilter(p) {
+		p.filterOnReplicas = f.options.Where
+	}
 	batch, err := p.run(ctx)
 	if err != nil {
 		return err
@@ -95,13 +99,22 @@ func (f *filteredPager) readBatch(ctx context.Context, size int) *request.Error 
 		kept += len(key)
 		if f.options.Values {
 			f.page.Objects = append(f.page.Objects, batch.Objects[i])
-			kept = batch.Size // the object may share its buffer with the whole batch
+			kept = batch.Size - p.ruledOutBytes // the object may share its buffer with the whole batch
 		}
 	}
 	f.page.Size += kept
 	memory.Shrink(int64(kept))
 	memory.MoveTo(f.options.Memory)
 	return nil
+}
+
+// replicasShouldFilter reports whether a batch gains from a replica.FilterQuery. The scan of a key group returns the
+// objects anyway, a search needs them for its order, and replicas rule out neither registers nor documents.
+func (f *filteredPager) replicasShouldFilter(batch *pager) bool {
+	_, isWholeBucket := batch.source.(*bucketSource)
+	settings := f.c.config.Buckets.Get(f.bucket)
+	hasPlainValues := settings.Type() != request.Linearizable && settings.Type() != request.Merging
+	return isWholeBucket && hasPlainValues && f.c.config.CheckProtocol(peer.ProtocolScanFilter) == nil
 }
 
 // addDetails adds everything but the keys of a batch to the page.

@@ -2,6 +2,8 @@ package quorum
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,7 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func filterOf(t *testing.T, text string) *fields.Filter {
@@ -44,6 +50,64 @@ func TestFilteredPagesHaveEachMatchOnce(t *testing.T) {
 			assert.Equal(t, 90, examined, "%+v", options)
 		}
 	})
+}
+
+// replaceOrder stores a newer version of an order on some nodes.
+func replaceOrder(t *testing.T, name string, to order, nodes ...*memNode) {
+	key := ring.NewKey("orders", name)
+	for _, node := range nodes {
+		old, err := vclock.DecodeObject(node.store.objects[key])
+		require.NoError(t, err)
+		object, _ := old.Put(9, old.Clock, vclock.Sibling{Time: 10, ContentType: vclock.TypeJSON, Value: to.value().Bytes})
+		node.store.objects[key] = vclock.AppendObject(nil, object)
+	}
+}
+
+func TestStaleReplicaNeitherHidesNorAddsAMatch(t *testing.T) {
+	const keys = 20
+	for stale := 1; stale <= 3; stale++ {
+		for _, cold := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				c := orders(t, 3, request.DefaultBucket)
+				defer c.close()
+				storeOrders(c, "", keys, 1)
+				storeOrders(c, "", keys, 2)
+				current := []*memNode{c.node(stale%3 + 1), c.node((stale+1)%3 + 1)}
+				var want []string
+				for i := range keys {
+					replaceOrder(t, fmt.Sprint("1-", i), order{t: 2}, current...)
+					replaceOrder(t, fmt.Sprint("2-", i), order{t: 1}, current...)
+					want = append(want, fmt.Sprint("1-", i))
+				}
+				for _, node := range current {
+					node.store.set(func() { node.store.cold = cold })
+				}
+
+				page, err := c.node(stale).coordinator.List(t.Context(), "orders", ListOptions{Limit: 100, Where: filterOf(t, `{"t":2}`)})
+				require.NoError(t, err)
+				assert.ElementsMatch(t, want, page.Keys, "node %d is stale, cold: %v", stale, cold)
+				assert.Equal(t, 2*keys, page.Examined)
+			})
+		}
+	}
+}
+
+func TestReplicasRuleOutKeysOnceAllMembersCan(t *testing.T) {
+	for _, nodes := range []int{3, 7} {
+		synctest.Test(t, func(t *testing.T) {
+			c := orders(t, nodes, request.DefaultBucket)
+			defer c.close()
+			storeOrders(c, "", 50, 1)
+			options := ListOptions{Limit: 100, Values: true, Where: filterOf(t, `{"t":2}`)}
+
+			assert.Equal(t, []ListPage{{Examined: 50}}, pagesOf(t, c, options))
+			assert.Zero(t, c.sent(peer.OpReadBatch.String()))
+
+			c.node(1).coordinator.config.CheckProtocol = func(int) error { return errors.New("a member is too old") }
+			assert.Equal(t, []ListPage{{Examined: 50}}, pagesOf(t, c, options))
+			assert.NotZero(t, c.sent(peer.OpReadBatch.String()))
+		})
+	}
 }
 
 // endingContext ends after a number of calls of Err, because computing takes no virtual time.

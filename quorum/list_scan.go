@@ -64,6 +64,7 @@ type scanPlan struct {
 	layout     *ring.Layout
 	now        time.Time
 	partitions map[ring.NodeID][]int // ascending
+	filtering  map[ring.NodeID][]int // ascending; each partition is with one of its nodes, which applies any filter
 	end        int                   // the first partition after those that are assigned
 
 	// replicasAsked holds, by partition, the number of nodes to which it is assigned.
@@ -79,6 +80,17 @@ func (p *scanPlan) nodeCountWith(t *target, replicas tally.Set) int {
 		}
 	}
 	return count
+}
+
+// assignFilter gives a partition to the one of the given replicas that filters the fewest so far.
+func (p *scanPlan) assignFilter(t *target, replicas tally.Set) {
+	var idlest ring.NodeID
+	for i := range replicas.All() {
+		if node := t.replicas[i]; idlest == "" || len(p.filtering[node]) < len(p.filtering[idlest]) {
+			idlest = node
+		}
+	}
+	p.filtering[idlest] = append(p.filtering[idlest], t.partition)
 }
 
 // replicaRanker appends to dst the indexes of those replicas of a partition that can be asked now, best
@@ -132,7 +144,7 @@ func (s *partitionScanner) scan(ctx context.Context, req replica.ScanRequest, wi
 // assignPartitions assigns each partition of a window to a read quorum of its owners and, in the joint
 // phase of a ring change, also to a quorum of its pending owners.
 func (s *partitionScanner) assignPartitions(layout *ring.Layout, window scanWindow, rank replicaRanker) (*scanPlan, *request.Error) {
-	plan := &scanPlan{layout: layout, now: time.Now(), partitions: map[ring.NodeID][]int{}, replicasAsked: map[int]int{}}
+	plan := &scanPlan{layout: layout, now: time.Now(), partitions: map[ring.NodeID][]int{}, filtering: map[ring.NodeID][]int{}, replicasAsked: map[int]int{}}
 	var (
 		t      target // declared outside the loop, so that it is allocated only once
 		err    *request.Error
@@ -168,6 +180,9 @@ func (s *partitionScanner) assignPartitions(layout *ring.Layout, window scanWind
 			node := t.replicas[i]
 			plan.partitions[node] = append(plan.partitions[node], partition)
 		}
+		if s.pager.filterOnReplicas != nil {
+			plan.assignFilter(&t, chosen)
+		}
 		plan.replicasAsked[partition] = chosen.Count()
 		plan.end = partition + 1
 	}
@@ -189,6 +204,9 @@ func (s *partitionScanner) sendAll(ctx context.Context, plan *scanPlan, req repl
 		scan := &scans[i]
 		nodeRequest := req
 		nodeRequest.Partitions = plan.partitions[scan.node]
+		if filter := s.pager.filterOnReplicas; filter != nil {
+			nodeRequest.Page = &replica.PageQuery{WithDigests: true, Filter: &replica.FilterQuery{Text: filter.String(), Partitions: plan.filtering[scan.node]}}
+		}
 		calls.Go(func() {
 			scan.response, scan.err = s.pager.c.callScan(ctx, scan.node, plan.layout.Version(), &nodeRequest)
 		})

@@ -145,6 +145,11 @@ func List[T any](c *Codec, list *[]T, size int, item func(v *T)) {
 func Optional[T any](c *Codec, v **T, value func(v *T)) {
 	present := *v != nil
 	c.Bools(&present)
+	IfPresent(c, present, v, value)
+}
+
+// IfPresent is Optional for a caller that has written or read the flag itself.
+func IfPresent[T any](c *Codec, present bool, v **T, value func(v *T)) {
 	if !present {
 		return
 	}

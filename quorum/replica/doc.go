@@ -9,6 +9,7 @@
 //	acceptor.go       the Paxos acceptor for linearizable keys
 //	fallback.go       hints kept as a fallback replica in a sloppy quorum, and leftovers for Explain
 //	scan.go           index scans for listing and search
+//	scan_filter.go    rules out the keys of a scan that do not match a filter
 //	subsectors.go     digests of values, from which a backup tells the changed keys of a sector
 //	write_gate.go     WriteGate: rejects writes of old ring versions
 //	dirty.go          DirtyKeys: writes that are not fsynced yet

@@ -21,6 +21,7 @@ func TestGoldenSamples(t *testing.T) {
 	read := message.ReadResult{Object: []byte("object"), Digest: 1, StableTimestamp: 2, Time: 3, Dirty: true, Freshness: message.Restarted}
 	position := Position{Partition: 3, Name: "name"}
 	page := &PageQuery{Span: Span{From: "a", To: "z", Reverse: true}, WithDigests: true, WithObjects: true}
+	filter := &PageQuery{WithDigests: true, Filter: &FilterQuery{Text: "{}", Partitions: []int{3, 9}}}
 	buckets := &PageQuery{BucketsOnly: true}
 	subsectors := &PageQuery{SummaryOnly: true, BySubsector: true}
 	summary := &PageQuery{SummaryOnly: true}
@@ -67,6 +68,10 @@ func TestGoldenSamples(t *testing.T) {
 		golden.WireInto("range response", ScanResponse{Done: true, Page: page, Entries: []ScanEntry{
 			{Position: position, State: vclock.Live, Dirty: true, Digest: 7, Object: []byte("object")},
 		}}, ScanResponse{Page: page}),
+		golden.Wire("listing request with a filter", ScanRequest{Bucket: "b", Page: filter}),
+		golden.WireInto("listing response with a filter", ScanResponse{Done: true, Page: filter, Entries: []ScanEntry{
+			{Position: position, State: vclock.Live, RuledOut: true, Digest: 7, Size: 5, Object: []byte{}},
+		}}, ScanResponse{Page: filter}),
 		golden.Wire("listing request by sector", ScanRequest{Bucket: "b", Page: &PageQuery{BySector: true, Sectors: []int{3, 65535}}}),
 		golden.Wire("listing request by subsector", ScanRequest{Bucket: "b", Page: &PageQuery{BySector: true, Sectors: []int{3}, BySubsector: true, Subsectors: []api.Subsector{3<<16 + 1}}}),
 		golden.WireInto("summary response by subsector", ScanResponse{Done: true, Page: subsectors, Summary: Summary{

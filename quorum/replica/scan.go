@@ -81,6 +81,8 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 		s.response.Buckets, err = r.store.BucketsWithValues(ctx)
 	case req.isBySector():
 		err = s.scanKeys(ctx, slices.DeleteFunc(serving, s.skipsPartition))
+	case req.isFiltered():
+		err = s.scanWithFilter(ctx, serving)
 	case req.isSalvage():
 		err = s.scanKeys(ctx, req.Partitions)
 	default:
@@ -105,6 +107,7 @@ type scanner struct {
 	bucket   request.Bucket
 	req      *ScanRequest
 	limit    *readLimit
+	filter   *scanFilter // set with PageQuery.Filter
 	response ScanResponse
 
 	scanned     int // index entries examined
@@ -217,7 +220,9 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 			}
 		}
 		if req.MaxBytes > 0 && req.listsWholePartitions() {
-			entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position))
+			if s.filter == nil {
+				entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position))
+			}
 			s.totalSize += entry.Size
 		}
 		if s.response.Entries == nil {
@@ -246,12 +251,14 @@ func (s *scanner) keyAt(position Position) ring.Key {
 	return position.Key(s.req.Bucket, s.layout)
 }
 
-// completeGroupEntry fills in the fields that an entry of a key group has beyond the index. It
+// completeGroupEntry fills in the fields that an entry of a key group or a filter has beyond the index. It
 // returns false if the entry does not fit into the response, or after an error.
 func (s *scanner) completeGroupEntry(ctx context.Context, entry *ScanEntry) (fits bool, err error) {
 	key := s.keyAt(entry.Position)
 	fits = true
 	switch {
+	case s.filter != nil:
+		s.filter.complete(key, entry)
 	case s.req.isSalvage():
 		fits, err = s.salvageObject(ctx, key, entry)
 	case s.req.Page.WithDigests:

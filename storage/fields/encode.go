@@ -4,8 +4,12 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
+
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // The first byte of an encoded value is its kind. No encoded value is a prefix of another one.
@@ -31,6 +35,9 @@ func appendJSON(b []byte, value json.RawMessage) ([]byte, bool) {
 	case c == 't':
 		return append(b, kindTrue), true
 	case c == '"':
+		if plain, ok := jsontext.WithoutQuotes(value); ok && utf8.Valid(plain) {
+			return appendString(b, string(plain)), true
+		}
 		var text string
 		err := json.Unmarshal(value, &text)
 		return appendString(b, text), err == nil
@@ -43,7 +50,7 @@ func appendJSON(b []byte, value json.RawMessage) ([]byte, bool) {
 // appendString appends the encoding of a string. A zero byte in it is escaped as 0x00 0xff, and the
 // string ends with 0x00 0x01.
 func appendString(b []byte, text string) []byte {
-	b = append(b, kindString)
+	b = append(slices.Grow(b, len(text)+3), kindString)
 	for i := range len(text) {
 		b = append(b, text[i])
 		if text[i] == 0 {

@@ -11,12 +11,16 @@ import (
 
 // Filter selects keys by the fields of their values. It is safe for concurrent use.
 type Filter struct {
+	text      string
 	extractor *jsontext.Extractor // of all fields that the condition looks at
 	condition condition
 }
 
 // condition reports whether one result of selectFields matches a part of a filter. It knows paths by their positions.
 type condition func(ctx context.Context, doc selected) bool
+
+// String returns the text from which the filter was parsed.
+func (f *Filter) String() string { return f.text }
 
 // Matches reports whether one of the values of an object, as readers see it, meets the whole filter. A value
 // that is not a JSON object has no fields. It may wait for memory; see document.Reserve. It gives up when ctx

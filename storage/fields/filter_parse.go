@@ -36,7 +36,7 @@ func ParseFilter(text []byte) (*Filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Filter{extractor: jsontext.NewExtractor(splitPaths(p.paths)), condition: condition}, nil
+	return &Filter{text: string(text), extractor: jsontext.NewExtractor(splitPaths(p.paths)), condition: condition}, nil
 }
 
 // filterParser turns valid JSON without surrounding white space into conditions.
