@@ -48,6 +48,7 @@ const (
 var rows = []row{
 	{"get", "get", "docs", "GET /v1/kv/docs/$key", "", returnsValues},
 	{"get-raw", "get", "docs", "GET /v1/kv/docs/$key?raw=true", "", returnsValues},
+	{"get-fields", "get", "docs", "GET /v1/kv/docs/$key?fields=text", "", returnsValues},
 	{"head", "head", "docs", "HEAD /v1/kv/docs/$key", "", 0},
 	{"pipeline", "pipeline", "docs", "GET /v1/kv/docs/$key", "", returnsValues},
 	{"explain", "explain", "docs", "GET /v1/explain/docs/$key", "", returnsValues},
@@ -56,6 +57,7 @@ var rows = []row{
 	{"list-values", "list", "docs", "GET /v1/kv/docs?limit=1000&values=true", "", returnsValues},
 	{"list-count", "list", "docs", "GET /v1/kv/docs?count=true", "", 0},
 	{"list-filter", "list", "docs", "GET /v1/kv/docs?limit=1000&values=true&where=%7B%22t%22:1%7D&fields=text", "", returnsValues},
+	{"count-filter", "list", "docs", "GET /v1/kv/docs?count=true&where=%7B%22t%22:2%7D", "", 0}, // no key matches
 	{"range", "list", "grouped", "GET /v1/kv/grouped?prefix=g/&limit=1000&values=true", "", returnsValues},
 	{"index-names", "list", "docs", "GET /v1/kv/docs?by=t&is=1&limit=1000", "", 0},
 	{"index-values", "list", "docs", "GET /v1/kv/docs?by=t&is=1&limit=1000&values=true", "", returnsValues},
