@@ -164,6 +164,7 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 		}
 	}
 	r.ReadOnly = true
+	r.dropsRaw = true
 	r.Body = append(make([]byte, 0, estimateBatchBytes(operations)), '[')
 	for i, o := range operations {
 		if i > 0 {

@@ -104,7 +104,7 @@ func (c *Client) Count(ctx context.Context, bucket, prefix string, q Query) (int
 	cursor := ""
 	for {
 		var part api.Count
-		if err := c.sendListing(ctx, bucket, query, cursor, &part); err != nil {
+		if err := c.sendListing(ctx, newListing(bucket, query), cursor, &part); err != nil {
 			return 0, err
 		}
 		total += part.Count
@@ -135,7 +135,7 @@ func (c *Client) FindPage(ctx context.Context, bucket string, q Query, cursor st
 }
 
 func (c *Client) objectPage(ctx context.Context, bucket string, query url.Values, limit int, cursor string) (*api.Page[api.Object], error) {
-	page, err := readPage[api.Object](ctx, c, bucket, query, cmp.Or(limit, defaultPageSize), cursor)
+	page, err := readPage[api.Object](ctx, c, newListing(bucket, query), cmp.Or(limit, defaultPageSize), cursor)
 	if err != nil {
 		return nil, err
 	}
@@ -176,9 +176,11 @@ func setUnlessEmpty(query url.Values, name, value string) {
 // paginate yields up to limit elements of a listing, and requests size of them per page.
 func paginate[T any](ctx context.Context, c *Client, bucket string, query url.Values, limit, size int) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
+		r := newListing(bucket, query)
+		r.dropsRaw = true
 		cursor := ""
 		for left := limit; left > 0; {
-			page, err := readPage[T](ctx, c, bucket, query, min(left, size), cursor)
+			page, err := readPage[T](ctx, c, r, min(left, size), cursor)
 			if err != nil {
 				var none T
 				yield(none, err)
@@ -199,7 +201,8 @@ func paginate[T any](ctx context.Context, c *Client, bucket string, query url.Va
 }
 
 // sendListing makes one request of a listing or a count. It adds the cursor and the options to query.
-func (c *Client) sendListing(ctx context.Context, bucket string, query url.Values, cursor string, out api.Response) error {
+func (c *Client) sendListing(ctx context.Context, r Request, cursor string, out api.Response) error {
+	query := r.Query
 	if err := c.options.checkListing("a listing"); err != nil {
 		return err
 	}
@@ -216,15 +219,20 @@ func (c *Client) sendListing(ctx context.Context, bucket string, query url.Value
 	if c.options.Sloppy != nil {
 		query.Set("sloppy", strconv.FormatBool(*c.options.Sloppy))
 	}
-	return c.Do(ctx, Request{Path: keysPath + url.PathEscape(bucket), Query: query, Timed: true}, out)
+	return c.Do(ctx, r, out)
 }
 
-// readPage reads one page of a listing. It does not modify query.
-func readPage[T any](ctx context.Context, c *Client, bucket string, query url.Values, size int, cursor string) (*api.Page[T], error) {
-	query = maps.Clone(query)
+func newListing(bucket string, query url.Values) Request {
+	return Request{Path: keysPath + url.PathEscape(bucket), Query: query, Timed: true}
+}
+
+// readPage reads one page of a listing. It does not modify r.Query.
+func readPage[T any](ctx context.Context, c *Client, r Request, size int, cursor string) (*api.Page[T], error) {
+	query := maps.Clone(r.Query)
+	r.Query = query
 	query.Set("limit", strconv.Itoa(size))
 	page := &api.Page[T]{}
-	if err := c.sendListing(ctx, bucket, query, cursor, page); err != nil {
+	if err := c.sendListing(ctx, r, cursor, page); err != nil {
 		return nil, err
 	}
 	if query.Has("reverse") && page.Receipt == nil { // only ordered pages have a receipt

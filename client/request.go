@@ -50,6 +50,10 @@ type Request struct {
 	txn  []api.TxnOperation // the operations in Body, if the request is a transaction
 	slot *slot              // nil if the request has none of limiters.requests
 
+	// dropsRaw means that nobody gets ResponseMeta.Raw. It is only for pages and batches, whose decoded values
+	// share no memory with the body.
+	dropsRaw bool
+
 	// keyIssued is when the client generated the idempotency key, or zero. It has no monotonic reading,
 	// because that clock stops while the machine is suspended.
 	keyIssued time.Time
@@ -144,6 +148,10 @@ func (c *Client) sendRound(ctx context.Context, limit time.Duration, r Request, 
 		return fmt.Errorf("response from %s to %s %s: decode JSON: %w", from, r.Method, r.Path, err)
 	}
 	*out.Meta() = api.ResponseMeta{From: from, Raw: a.body}
+	if r.dropsRaw {
+		out.Meta().Raw = nil
+		reuseBody(a.body)
+	}
 
 	// A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
 	isNodesFault := func(result api.Result) bool {
@@ -244,7 +252,7 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 	}
 
 	defer resp.Body.Close()
-	body, err := readAll(progressReader{resp.Body, &a.receiving}, resp.ContentLength)
+	body, err := readBody(&r, progressReader{resp.Body, &a.receiving}, resp.ContentLength)
 	if err != nil {
 		return noResponseError(from, r, CodeNoAnswer, fmt.Errorf("read response: %w", err))
 	}
@@ -303,17 +311,6 @@ func (r progressReader) Read(b []byte) (int, error) {
 		r.progress.Store(true)
 	}
 	return n, err
-}
-
-// readAll reads a body of at most maxResponseBytes bytes, in one allocation if its length is known.
-func readAll(body io.Reader, length int64) ([]byte, error) {
-	var b bytes.Buffer
-	b.Grow(int(min(max(length, 0), maxResponseBytes)) + bytes.MinRead)
-	n, err := b.ReadFrom(io.LimitReader(body, maxResponseBytes+1))
-	if n > maxResponseBytes {
-		err = fmt.Errorf("it is more than %d bytes: ask for a smaller page", maxResponseBytes)
-	}
-	return b.Bytes(), err
 }
 
 // noResponseError returns the error for a request without a complete answer.
