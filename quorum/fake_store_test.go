@@ -263,6 +263,8 @@ func (s *memStore) Healthy() error {
 // set changes the injected failures while requests are running.
 func (s *memStore) set(f func()) { s.mu.Lock(); defer s.mu.Unlock(); f() }
 
+func (*memStore) Prefetch([]uint64) {}
+
 func (s *memStore) TryGet(key ring.Key, digestOnly bool) ([]byte, uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 
 	"golang.org/x/sync/errgroup"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // MaxDiskReads is how many keys of one batch a replica reads from disk concurrently.
@@ -156,9 +158,10 @@ func (r *Replica) ReadBatch(ctx context.Context, ringVersion uint64, req *ReadBa
 	limit := newReadLimit(cmp.Or(req.MaxBytes, api.MaxBatchBytes))
 	results := make([]BatchReadResult, len(req.Keys))
 	var onDisk []int
-	for i, k := range req.Keys {
+	tokenAt := func(i int) uint64 { return req.Keys[i].Key.Token }
+	for i := range r.prefetched(len(req.Keys), tokenAt) {
 		var inMemory bool
-		results[i], inMemory = r.tryReadWithin(ctx, limit, ringVersion, k)
+		results[i], inMemory = r.tryReadWithin(ctx, limit, ringVersion, req.Keys[i])
 		if !inMemory {
 			onDisk = append(onDisk, i)
 		}
@@ -174,6 +177,25 @@ func (r *Replica) ReadBatch(ctx context.Context, ringVersion uint64, req *ReadBa
 	}
 	_ = readers.Wait() // errors are reported per key
 	return results, limit.err
+}
+
+// prefetched yields the positions of count keys, each after the store has prepared for reading it from memory.
+func (r *Replica) prefetched(count int, tokenAt func(i int) uint64) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		tokens := make([]uint64, 0, min(count, storage.MaxPrefetch))
+		for i := range count {
+			if i%storage.MaxPrefetch == 0 {
+				tokens = tokens[:min(count-i, storage.MaxPrefetch)]
+				for j := range tokens {
+					tokens[j] = tokenAt(i + j)
+				}
+				r.store.Prefetch(tokens)
+			}
+			if !yield(i) {
+				return
+			}
+		}
+	}
 }
 
 // tryReadWithin is TryRead for one key of a batch.

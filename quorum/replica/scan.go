@@ -196,6 +196,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		checkInterval = groupCheckInterval
 	}
 
+	readsAfterScan := req.Page != nil && req.Page.WithDigests && !req.isSalvage()
 	var readErr error
 	visit := func(partition int, name string, state vclock.State) bool {
 		if state == vclock.Deleted && s.bucket.Linearizable {
@@ -211,7 +212,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		if state != vclock.Live && state != vclock.Mixed {
 			return s.recordExamined(ctx, entry.Position, checkInterval)
 		}
-		if req.Page != nil {
+		if req.Page != nil && !readsAfterScan {
 			var fits bool
 			fits, readErr = s.completeGroupEntry(ctx, &entry)
 			if !fits {
@@ -241,8 +242,29 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		span := req.Page.RemainderAfter(req.After.Name)
 		err = s.replica.store.Range(req.Bucket, partitions[0], span.From, span.To, span.Reverse, visit)
 	}
+	if readsAfterScan && err == nil {
+		readErr = s.completeGroupEntries(ctx)
+	}
 	if err := cmp.Or(readErr, err); err != nil {
 		return fmt.Errorf("list keys: %w", err)
+	}
+	return nil
+}
+
+// completeGroupEntries calls completeGroupEntry for the entries found. If ctx ends, so does the response.
+func (s *scanner) completeGroupEntries(ctx context.Context) error {
+	entries := s.response.Entries
+	tokenAt := func(i int) uint64 { return s.keyAt(entries[i].Position).Token }
+	for i := range s.replica.prefetched(len(entries), tokenAt) {
+		if i > 0 && i%groupCheckInterval == 0 && ctx.Err() != nil {
+			s.response.Entries = entries[:i]
+			s.response.Reached = entries[i-1].Position
+			s.response.Done = false
+			return nil
+		}
+		if _, err := s.completeGroupEntry(ctx, &entries[i]); err != nil {
+			return err
+		}
 	}
 	return nil
 }

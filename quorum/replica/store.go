@@ -24,6 +24,9 @@ type Local interface {
 	// digestOnly, object is nil.
 	TryGet(key ring.Key, digestOnly bool) (object []byte, digest uint64, ok bool)
 
+	// Prefetch makes TryGet faster for the keys with up to storage.MaxPrefetch tokens. It never blocks.
+	Prefetch(tokens []uint64)
+
 	// Get reads an object. The caller may keep the bytes, but must not modify them.
 	Get(key ring.Key) (object []byte, digest uint64, err error)
 

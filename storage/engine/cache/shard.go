@@ -35,7 +35,9 @@ type shard struct {
 	// digests never has a key that find would return.
 	digests digestTable
 
-	_ [8]byte // keeps shards in separate pairs of cache lines
+	unlocked unlockedView // not guarded by mu
+
+	_ [80]byte // keeps shards in separate pairs of cache lines
 }
 
 // entry is the memory that starts at an entry: a header of little-endian numbers, the key, the
@@ -88,6 +90,9 @@ func (s *shard) init(memory []byte) {
 	s.slots = memory[:slotLen:slots]
 	s.ring = memory[slots:]
 	s.size = uint64(len(s.ring) - s.maxEntrySize())
+	s.unlocked.slots = s.slots
+	s.unlocked.ring = s.ring
+	s.unlocked.slotBytes.Store(slotLen)
 	s.head = s.size
 	s.tail = s.size // 0 is not a valid position
 }

@@ -12,14 +12,16 @@ import (
 const slotsPerInsert = 4
 
 // slot returns the hash table slot for a tag.
-func (s *shard) slot(tag uint32) []byte {
-	count := uint32(len(s.slots) / slotLen)
+func (s *shard) slot(tag uint32) []byte { return slotIn(s.slots, tag) }
+
+func slotIn(slots []byte, tag uint32) []byte {
+	count := uint32(len(slots) / slotLen)
 	half := highestBit(count)
 	index := tag & (2*half - 1)
 	if index >= count {
 		index -= half // this slot has not been split yet
 	}
-	return s.slotAt(index)
+	return slots[index*slotLen:][:slotLen]
 }
 
 func (s *shard) slotAt(index uint32) []byte { return s.slots[index*slotLen:][:slotLen] }
@@ -31,6 +33,7 @@ func (s *shard) growSlots() {
 	for range min(slotsPerInsert, (cap(s.slots)-len(s.slots))/slotLen) {
 		s.splitSlot()
 	}
+	s.unlocked.slotBytes.Store(int64(len(s.slots)))
 }
 
 // splitSlot adds a slot, and divides the chain of an older slot between the two, keeping its order.
