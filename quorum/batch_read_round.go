@@ -14,18 +14,25 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
+// typicalBatchKeys bounds the room for keys that a message allocates at once.
+const typicalBatchKeys = 64
+
 // readRound carries the requests of many read attempts in one message per node, and the replies back. The
 // attempts decide what to ask, as they do for single reads. It is not safe for concurrent use.
 type readRound struct {
 	c       *Coordinator
 	limit   *responseLimit
 	batches []*readBatch // the messages of the current round
+
+	// keysPerBatch is the room with which a message begins.
+	keysPerBatch int
 }
 
 // run sends the requests that the attempts need next, and waits for the replies. It returns
 // false if there are none to send, or there is no memory for them.
 func (r *readRound) run(ctx context.Context, attempts []*batchedRead) bool {
 	r.batches = nil
+	r.keysPerBatch = min(len(attempts), typicalBatchKeys)
 	for _, a := range attempts {
 		if a.postponed == 0 {
 			a.sendNextRequests(ctx)
@@ -89,6 +96,9 @@ func (r *readRound) batchFor(t *target, index int) *readBatch {
 		}
 	}
 	batch := &readBatch{to: to, layout: t.layout, request: replica.ReadBatchRequest{Bucket: t.key.Bucket}}
+	batch.request.Keys = make([]replica.BatchKey, 0, r.keysPerBatch)
+	batch.reads = make([]*batchedRead, 0, r.keysPerBatch)
+	batch.indexes = make([]int, 0, r.keysPerBatch)
 	r.batches = append(r.batches, batch)
 	return batch
 }

@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/tally"
@@ -26,13 +25,13 @@ func (c *Coordinator) localFreshness(t *target) message.Freshness {
 	return c.config.Freshness(t.replicaGroup())
 }
 
-// rankForRead is rankReplicas for a read. It ranks this node last if it is catching up.
-func (c *Coordinator) rankForRead(t *target, now time.Time, op string) ranking {
-	r := c.rankReplicas(t, now, op)
+// adjustForRead adapts a ranking to a read. It ranks this node last if it is catching up, and removes the replicas
+// that are not among the candidates.
+func (c *Coordinator) adjustForRead(r *ranking, t *target, candidates tally.Set) {
 	if freshness := c.localFreshness(t); freshness != message.CaughtUp {
 		r.setFreshness(t.self, freshness)
 	}
-	return r
+	r.restrictTo(candidates)
 }
 
 // setFreshness records the freshness of a replica, and moves it behind the usable replicas that may be

@@ -142,8 +142,8 @@ type groupReply struct {
 
 func (s *groupSource) newAttempt(t *target) *groupScanAttempt {
 	now := time.Now()
-	ranking := s.c.rankForRead(t, now, "list")
-	ranking.restrictTo(t.need.CountedReplicas())
+	ranking := s.c.rankReplicas(t, now, "list")
+	s.c.adjustForRead(&ranking, t, t.need.CountedReplicas())
 	return &groupScanAttempt{
 		source: s,
 		quorumCall: quorumCall[groupReply]{

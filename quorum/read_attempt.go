@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/peer/message"
@@ -88,23 +89,39 @@ func outcomeOf(result ReadResult, e *request.Error) readOutcome {
 	return readOutcome{result: result}
 }
 
-func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt {
-	included := t.replicasToInclude(&options)
-	return readAttempt{
-		quorumCall:   quorumCall[readReply]{c: c, target: *t, op: "read", results: make([]replicaResult, len(t.replicas))},
-		options:      options,
-		objectLimit:  options.objectLimit(),
-		linearizable: t.bucket.Linearizable,
-		candidates:   t.need.CountedReplicas() | included,
-		included:     included,
-		tally:        tally.Read{RequiredQuorums: t.need},
-	}
+func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) (a readAttempt) {
+	a.init(c, t, &options)
+	return a
+}
+
+// init prepares an attempt that is zero, or was reset.
+func (a *readAttempt) init(c *Coordinator, t *target, options *ReadOptions) {
+	a.c = c
+	a.target = *t
+	a.op = "read"
+	a.results = slices.Grow(a.results, len(t.replicas))[:len(t.replicas)]
+	a.options = *options
+	a.objectLimit = options.objectLimit()
+	a.linearizable = t.bucket.Linearizable
+	a.included = t.replicasToInclude(options)
+	a.candidates = t.need.CountedReplicas() | a.included
+	a.tally.RequiredQuorums = t.need
+}
+
+// reset returns the attempt to its zero value, but keeps the capacity of its slices.
+func (a *readAttempt) reset() {
+	clear(a.results)
+	results := a.results[:0]
+	emptyTally := a.tally.Recycled()
+	*a = readAttempt{}
+	a.results = results
+	a.tally = emptyTally
 }
 
 // run asks a quorum, merges the objects, and repairs stale replicas.
 func (a *readAttempt) run(ctx context.Context) readOutcome {
 	now := time.Now()
-	if !a.begin(now, a.c.rankForRead(&a.target, now, a.op)) {
+	if !a.begin(now, a.c.rankReplicas(&a.target, now, a.op)) {
 		if e := a.c.checkQuorumReachable(&a.target, replica.ForRead); e != nil {
 			return outcomeOf(ReadResult{}, e)
 		}
@@ -157,7 +174,7 @@ func (a *readAttempt) run(ctx context.Context) readOutcome {
 func (a *readAttempt) begin(now time.Time, order ranking) bool {
 	a.start = now
 	a.ranking = order
-	a.ranking.restrictTo(a.candidates)
+	a.c.adjustForRead(&a.ranking, &a.target, a.candidates)
 	return a.target.need.Shortfall(a.ranking.usableSet) == 0
 }
 

@@ -3,6 +3,7 @@ package quorum
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -240,14 +241,50 @@ func (c *Coordinator) estimateCost(layout *ring.Layout, me ring.Member, id ring.
 
 // rankReplicas orders the replicas of a target by their expected latency for an op, like Cassandra's
 // dynamic snitch.
-func (c *Coordinator) rankReplicas(t *target, now time.Time, op string) (r ranking) {
+func (c *Coordinator) rankReplicas(t *target, now time.Time, op string) ranking {
+	return rankByCost(t, func(id ring.NodeID) replicaCost { return c.costOfReplica(t, id, now, op) })
+}
+
+// costOfReplica is estimateCost for a replica of a target, including whether it is usable.
+func (c *Coordinator) costOfReplica(t *target, id ring.NodeID, now time.Time, op string) replicaCost {
+	var me ring.Member
+	if id != c.self {
+		me, _ = t.layout.Member(c.self)
+	}
+	cost := c.estimateCost(t.layout, me, id, now, op)
+	cost.unusable = c.checkUsable(t, id, now, replica.ForRead) != nil
+	return cost
+}
+
+// batchRanker is rankReplicas for the keys of a batch. It estimates the cost of each node once.
+type batchRanker struct {
+	c     *Coordinator
+	now   time.Time
+	op    string
+	nodes []ring.NodeID
+	costs []replicaCost // parallel to nodes
+}
+
+func (b *batchRanker) rank(t *target) ranking {
+	return rankByCost(t, func(id ring.NodeID) replicaCost {
+		i := slices.Index(b.nodes, id)
+		if i < 0 {
+			i = len(b.nodes)
+			b.nodes = append(b.nodes, id)
+			b.costs = append(b.costs, b.c.costOfReplica(t, id, b.now, b.op))
+		} else if id == b.c.self { // its store may be recovering only some partitions
+			b.costs[i].unusable = b.c.checkUsable(t, id, b.now, replica.ForRead) != nil
+		}
+		return b.costs[i]
+	})
+}
+
+func rankByCost(t *target, costOf func(ring.NodeID) replicaCost) (r ranking) {
 	var costs [tally.MaxReplicas]replicaCost // parallel to r.order
-	me, _ := t.layout.Member(c.self)
 	joint := t.pending != 0 && t.layout.Phase() == ring.Joint
 	for i, id := range t.replicas {
-		cost := c.estimateCost(t.layout, me, id, now, op)
+		cost := costOf(id)
 		cost.inOneQuorum = joint && (i >= t.ownerCount || !t.pending.Has(i))
-		cost.unusable = c.checkUsable(t, id, now, replica.ForRead) != nil
 		if !cost.unusable {
 			r.usable++
 			r.usableSet |= 1 << i

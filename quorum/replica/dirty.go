@@ -22,6 +22,13 @@ func (d *DirtyKeys) UnmarkDirty(key ring.Key) { d.counter(key).Add(-1) }
 // isDirty reports whether a write of the key, or of another key with its hash, is waiting for a sync.
 func (d *DirtyKeys) isDirty(key ring.Key) bool { return d.counter(key).Load() > 0 }
 
+// prefetch makes isDirty faster for the keys with these tokens, because the waits for their counters overlap.
+func (d *DirtyKeys) prefetch(tokens []uint64) {
+	for _, token := range tokens {
+		d.isDirty(ring.Key{Token: token})
+	}
+}
+
 func (d *DirtyKeys) counter(key ring.Key) *atomic.Int32 {
 	return &d.counts[key.Token%uint64(len(d.counts))]
 }

@@ -190,6 +190,7 @@ func (r *Replica) prefetched(count int, tokenAt func(i int) uint64) iter.Seq[int
 					tokens[j] = tokenAt(i + j)
 				}
 				r.store.Prefetch(tokens)
+				r.config.Dirty.prefetch(tokens)
 			}
 			if !yield(i) {
 				return

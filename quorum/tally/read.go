@@ -32,6 +32,12 @@ type response struct {
 	object          vclock.Object // empty if only the digest was returned
 }
 
+// Recycled returns an empty tally that has the memory of r, which must not be used again.
+func (r *Read) Recycled() Read {
+	clear(r.responses)
+	return Read{responses: r.responses[:0]}
+}
+
 // RecordRequest records that a request was sent to replica i.
 func (r *Read) RecordRequest(i int) { r.Asked |= 1 << i }
 
