@@ -43,7 +43,7 @@
 //	DiskSpace     space.go, compact.go, compact_index.go: monitoring of free space, and manual compaction
 //	groupTable    groups.go: the in-memory state of each replica group
 //	database      database.go, locks.go, background.go, failure.go: goleveldb, the object cache, the
-//	              lock stripes and failure reporting; iterator.go, scan.go, scan_cache.go: scans;
+//	              lock stripes and failure reporting; iterator.go, scan*.go: scans and their cache;
 //	              compact_stagger.go: when goleveldb compacts; backlog.go: how far it is behind;
 //	              memtable.go: large batches that wait for a flush; parts.go, parts_repair.go: large values;
 //	              large_objects.go: limits on loading them

@@ -352,6 +352,20 @@ func TestHotRangesNeedNoDisk(t *testing.T) {
 	})
 }
 
+func TestLongScansAreCachedInParts(t *testing.T) {
+	for _, reverse := range []bool{false, true} {
+		withRawIndex(t, func(t *testing.T, index rawIndex) {
+			const entries = 20_000 // more than one scan adds to the cache, or takes from it
+			index.writeNumbered(entries)
+			want := index.scan(rawRange("a", "z"), reverse, 2*entries, nil)
+			require.Len(t, want, entries)
+			for range 4 {
+				require.True(t, slices.Equal(want, index.scan(rawRange("a", "z"), reverse, 2*entries, nil)))
+			}
+		})
+	}
+}
+
 func TestColdRangesDoNotEvictAQueue(t *testing.T) {
 	withRawIndex(t, func(t *testing.T, index rawIndex) {
 		index.finishJobs("a", 3000)

@@ -5,8 +5,8 @@ import (
 	"context"
 	"fmt"
 	"iter"
-
-	"golang.org/x/sync/errgroup"
+	"sync"
+	"sync/atomic"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/message"
@@ -167,16 +167,25 @@ func (r *Replica) ReadBatch(ctx context.Context, ringVersion uint64, req *ReadBa
 		}
 	}
 
-	var readers errgroup.Group
-	readers.SetLimit(MaxDiskReads)
-	for _, i := range onDisk {
-		readers.Go(func() error {
-			results[i] = r.readWithin(ctx, limit, ringVersion, req.Keys[i])
-			return nil
-		})
-	}
-	_ = readers.Wait() // errors are reported per key
+	readConcurrently(onDisk, func(i int) { results[i] = r.readWithin(ctx, limit, ringVersion, req.Keys[i]) })
 	return results, limit.err
+}
+
+// readConcurrently calls read for each position, up to MaxDiskReads at a time. A goroutine for each would cost a
+// third as much as a read from the page cache, because its stack has to grow.
+func readConcurrently(positions []int, read func(i int)) {
+	var taken atomic.Int64
+	work := func() {
+		for next := taken.Add(1); next <= int64(len(positions)); next = taken.Add(1) {
+			read(positions[next-1])
+		}
+	}
+	var others sync.WaitGroup
+	for range min(len(positions), MaxDiskReads) - 1 {
+		others.Go(work)
+	}
+	work()
+	others.Wait()
 }
 
 // prefetched yields the positions of count keys, each after the store has prepared for reading it from memory.
