@@ -139,11 +139,12 @@ func (s *scanner) recordExamined(ctx context.Context, position Position, checkIn
 	s.response.Reached = position
 	withinLimits := s.scanned < s.req.MaxScanned && len(s.response.Entries) < s.req.Limit
 	canceled := s.scanned%checkInterval == 0 && ctx.Err() != nil
-	fillsPage := s.req.MaxBytes > 0 && s.totalSize >= s.req.MaxBytes
 	hasLongNames := s.nameBytes >= maxQueryNameBytes && !s.req.listsWholePartitions()
-	s.response.Done = withinLimits && !hasLongNames && !fillsPage && !canceled
+	s.response.Done = withinLimits && !hasLongNames && !s.fillsPage() && !canceled
 	return s.response.Done
 }
+
+func (s *scanner) fillsPage() bool { return s.req.MaxBytes > 0 && s.totalSize >= s.req.MaxBytes }
 
 // summarize sets the summary of the response.
 func (s *scanner) summarize(partitions []int) {
@@ -220,10 +221,8 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 				return false
 			}
 		}
-		if req.MaxBytes > 0 && req.listsWholePartitions() {
-			if s.filter == nil {
-				entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position))
-			}
+		if req.MaxBytes > 0 && req.listsWholePartitions() && !readsAfterScan {
+			entry.Size = s.replica.store.ReadSize(s.keyAt(entry.Position))
 			s.totalSize += entry.Size
 		}
 		if s.response.Entries == nil {
@@ -251,12 +250,14 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 	return nil
 }
 
-// completeGroupEntries calls completeGroupEntry for the entries found. If ctx ends, so does the response.
+// completeGroupEntries calls completeGroupEntry for the entries found. The response ends early if ctx does, or
+// the objects of a filter fill the page.
 func (s *scanner) completeGroupEntries(ctx context.Context) error {
 	entries := s.response.Entries
 	tokenAt := func(i int) uint64 { return s.keyAt(entries[i].Position).Token }
 	for i := range s.replica.prefetched(len(entries), tokenAt) {
-		if i > 0 && i%groupCheckInterval == 0 && ctx.Err() != nil {
+		canceled := i > 0 && i%groupCheckInterval == 0 && ctx.Err() != nil
+		if canceled || s.fillsPage() {
 			s.response.Entries = entries[:i]
 			s.response.Reached = entries[i-1].Position
 			s.response.Done = false
@@ -281,6 +282,7 @@ func (s *scanner) completeGroupEntry(ctx context.Context, entry *ScanEntry) (fit
 	switch {
 	case s.filter != nil:
 		s.filter.complete(key, entry)
+		s.totalSize += entry.Size
 	case s.req.isSalvage():
 		fits, err = s.salvageObject(ctx, key, entry)
 	case s.req.Page.WithDigests:
