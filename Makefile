@@ -127,7 +127,7 @@ lint-new: ## lint the files added since the first release; needs the Git history
 
 # test/types.ts is a test of the published declarations, which only the compiler can run.
 .PHONY: lint-clients
-lint-clients: ## check the types in the source of the Python and TypeScript clients; needs mypy, python3-httpx, tsc
+lint-clients: ## check the types in the source of the Python and TypeScript clients; needs mypy, tsc
 	cd client/python && $(PYTHON) -m mypy --strict --cache-dir=/dev/null
 	cd client/typescript && $(TSC) --strict -p . && $(TSC) --strict -p test
 
@@ -280,7 +280,7 @@ burst: ## bursts and sustained loads on nodes with little memory; needs root. BU
 	$(SYSTEM_TEST) $(if $(filter nightly,$(RONDO_EFFORT)),-timeout 48h) -run '$(value RUN)' ./internal/test/burst $(BURSTFLAGS)
 
 .PHONY: clients
-clients: ## unit tests of the Python and TypeScript clients; needs python3-httpx, node, tsc
+clients: ## unit tests of the Python and TypeScript clients; needs python3-httptools, node, tsc
 	cd client/python && $(PYTHON) -B -m unittest
 	cd client/typescript && $(TSC) -p . && for test in test/*.test.mjs; do node "$$test" || exit; done
 

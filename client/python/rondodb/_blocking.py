@@ -31,6 +31,9 @@ T = TypeVar("T")
 class _Core(AsyncClient):
     _runtime: Runtime = BlockingRuntime()
 
+    def _flatten(self, pages: Any) -> Any:
+        return pages  # _iterate_pages does that in a fraction of the time
+
 
 @contextmanager
 def _hidden_from_event_loop() -> Iterator[None]:
@@ -75,6 +78,9 @@ def _iterate(
         items = method(self._core, *args, **kwargs)
         try:
             while True:
+                if sys.get_asyncgen_hooks().firstiter is None:
+                    yield run_blocking(anext(items))
+                    continue
                 with _hidden_from_event_loop():
                     item = run_blocking(anext(items))
                 yield item
@@ -82,6 +88,20 @@ def _iterate(
             return
         finally:
             run_blocking(items.aclose())
+
+    _describe_like(iterate, method)
+    return iterate
+
+
+def _iterate_pages(
+    method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate["Client", P], Generator[T, None, None]]:
+    """Like _iterate, for a method that returns the result of _flatten."""
+    pages: Callable[..., Iterator[Any]] = _iterate(method)
+
+    def iterate(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+        for page in pages(self, *args, **kwargs):
+            yield from page
 
     _describe_like(iterate, method)
     return iterate
@@ -147,9 +167,9 @@ class Client:
     batch = _call(AsyncClient.batch)
     get_all = _call(AsyncClient.get_all)
     commit = _call(AsyncClient.commit)
-    list = _iterate(AsyncClient.list)
-    group = _iterate(AsyncClient.group)
-    find = _iterate(AsyncClient.find)
+    list = _iterate_pages(AsyncClient.list)
+    group = _iterate_pages(AsyncClient.group)
+    find = _iterate_pages(AsyncClient.find)
     count = _call(AsyncClient.count)
     list_page = _call(AsyncClient.list_page)
     group_page = _call(AsyncClient.group_page)

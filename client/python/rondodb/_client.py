@@ -33,7 +33,7 @@ from ._errors import (
 from ._failover import MAX_TRIES, NETWORK_ERRORS, Cluster, is_callers_timeout, network_error
 from ._idempotency import SenderPool
 from ._limiter import Call
-from ._listing import Watcher, count_keys, log_watch_error, paginate, read_page
+from ._listing import Watcher, count_keys, entry_pages, key_pages, log_watch_error, read_page
 from ._lock import AsyncLock, Streaks
 from ._model import (
     EXISTS,
@@ -227,7 +227,7 @@ class AsyncClient:
             if error.code != "key_not_found":
                 raise
             document = error.problem
-        entry = decode_entry(bucket, key, document)
+        entry = decode_entry(bucket, key_text(key), document)
         self._remember(entry, is_absent=not entry.exists)
         return entry
 
@@ -374,7 +374,7 @@ class AsyncClient:
                     tries += 1
                 await db._retry_or_raise(tries, refusal)
 
-    async def list(
+    def list(
         self,
         bucket: str,
         prefix: Key = "",
@@ -388,8 +388,7 @@ class AsyncClient:
         where is a filter on their values, such as {"city": "Paris", "price": {"$lt": 10}}.
         """
         query = {"prefix": key_text(prefix) or None, "r": r, "sloppy": sloppy}
-        async for found in paginate(self._cluster, bucket, query | self._filter(where)):
-            yield found.key
+        return self._flatten(key_pages(self._cluster, bucket, query | self._filter(where)))
 
     def group(
         self,
@@ -411,7 +410,8 @@ class AsyncClient:
         See list for where, and get for fields.
         """
         query = {"prefix": key_text(prefix)} | _range(start, end, reverse, r, sloppy)
-        return paginate(self._cluster, bucket, query | self._filter(where, fields), limit)
+        query |= self._filter(where, fields)
+        return self._flatten(entry_pages(self._cluster, bucket, query, limit))
 
     def find(
         self,
@@ -438,7 +438,8 @@ class AsyncClient:
             where, fields: See list and get.
         """
         query = _index_query(by, equals, prefix) | _range(start, end, reverse, r, sloppy)
-        return paginate(self._cluster, bucket, query | self._filter(where, fields), limit)
+        query |= self._filter(where, fields)
+        return self._flatten(entry_pages(self._cluster, bucket, query, limit))
 
     async def count(
         self,
@@ -548,7 +549,8 @@ class AsyncClient:
 
         It is not a transaction, so check every result. An error that is raised applies to all.
         """
-        query = {"r": r, "w": w, "dw": dw} | _parameters(sloppy, full_receipt) | self._selection(fields)
+        query = {"r": r, "w": w, "dw": dw} | _parameters(sloppy, full_receipt)
+        query |= self._selection(fields)
         wanted = list(operations)
         if not wanted:
             return []
@@ -829,7 +831,7 @@ class AsyncClient:
                     call.note_progress(time.monotonic())
                     if time.monotonic() >= call.deadline and not progress.get("done"):
                         raise TimeoutError("timed out")
-            except (*NETWORK_ERRORS, ValueError) as error:
+            except NETWORK_ERRORS as error:
                 raise network_error(reply.node, request, error) from error
             finally:
                 reply.connection.close()
@@ -842,6 +844,11 @@ class AsyncClient:
         if self._session:
             self._session.forget(bucket, prefix)  # their revisions would no longer match
         return int(progress["deleted"])
+
+    async def _flatten(self, pages: AsyncGenerator[Sequence[T], None]) -> AsyncGenerator[T, None]:
+        async for page in pages:
+            for item in page:
+                yield item
 
     def _begin_call(self) -> "AsyncClient":
         """Return a client whose requests all belong to one new call, and share its deadline."""
@@ -871,6 +878,8 @@ class AsyncClient:
         return {"fields": encode_fields(fields)}
 
     def _operation_context(self, bucket: str, operation: Operation) -> str | None:
+        if self._session is None and operation.context is UNSET:
+            return None
         method = "PUT"  # a delete gets the same context
         if isinstance(operation, Get):
             method = "GET"
@@ -932,7 +941,7 @@ class AsyncClient:
         else:
             once = once or is_conditional or is_revision(context)
             document = await self._send(request, once=once)
-        result = decode_write(bucket, key, document)
+        result = decode_write(bucket, key_text(key), document)
         if self._session and request.method == "PATCH":
             base = context if patches_existing else required or context
             self._session.remember_patch(result, NO_CONTEXT if if_absent else base)
@@ -976,6 +985,8 @@ class AsyncClient:
     ) -> BatchResults:
         """Send a batch, and then to each further node the operations that can be resent."""
         results = await self._send_batch(bucket, wanted, query, call, omit_deadline=False)
+        if not any(isinstance(result, RondoError) for result in results):
+            return results
 
         omit_deadline = any(map(is_deadline_refusal, results))
         for _ in range(len(self._cluster.nodes) - (0 if omit_deadline else 1)):
@@ -1015,7 +1026,8 @@ class AsyncClient:
         for operation, entry in zip(operations, reply.document["results"], strict=True):
             if entry["status"] == 200 or entry.get("code") == "key_not_found":
                 result = decode_result(bucket, operation, entry)
-                self._remember_operation(operation, result)
+                if self._session:
+                    self._remember_operation(operation, result)
                 results.append(result)
                 continue
             error = from_problem(entry, read_only=not is_write(operation))

@@ -8,16 +8,13 @@ import math
 import os
 import random
 import time
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import lru_cache
 
-import httpx
-
 from ._errors import (
-    InvalidArgumentError,
     NotAppliedError,
     OutcomeUnknownError,
     RondoError,
@@ -26,10 +23,11 @@ from ._errors import (
     is_overload_refusal,
     not_sent,
 )
+from ._http import ConnectError, Connection, Response, Timeouts
 from ._limiter import DEFAULT_TIMEOUT, Call, Slot
 from ._nodes import Node, Rotation
 from ._pool import Pool
-from ._runtime import Connection, Runtime
+from ._runtime import Runtime
 from ._tls import Trust
 from ._watchdog import SILENCE_LIMIT
 from ._wire import Document, Request, encode_duration, encode_query, parse
@@ -37,13 +35,12 @@ from ._wire import Document, Request, encode_duration, encode_query, parse
 MAX_TRIES = 10
 USUAL_NODE_TIMEOUT = 5.0  # the default of a node that is not configured otherwise
 DEADLINE_MARGIN = 2.0  # is added to a write's deadline, and exceeds the error of Node.clock_offset
-NETWORK_ERRORS = (httpx.TransportError, OSError)
+NETWORK_ERRORS = (OSError, ValueError)  # the second is for a response that cannot be decoded
 
 _MAX_ANSWER_TIME = 2.0  # is set aside for the node's answer after its own timeout
 _MAX_TIME_LIMIT = 365 * 86400.0  # keeps the deadline of a write a valid date
 _MAX_PATIENCE = 2.0
 _MIN_PROBE_TIME = 1.0
-_TIMEOUTS = (httpx.TimeoutException, TimeoutError)
 _CONNECT_TIMEOUT = 3.0
 _STREAM_IDLE_TIMEOUT = 22.0  # a healthy node sends a heartbeat every ten seconds
 _MIN_RECONNECT_INTERVAL = 1.0
@@ -65,15 +62,21 @@ class Reply:
 
     async def documents(self, call: Call | None = None) -> AsyncGenerator[Document, None]:
         """Yield the lines of a stream, without an incomplete last one."""
-        pending = bytearray()
-        while part := await self.connection.read(call.deadline if call else math.inf):
-            pending += part
+        pending: list[bytes] = []
+        times = Timeouts(0, _STREAM_IDLE_TIMEOUT)
+        while True:
+            times.deadline = call.deadline if call else math.inf  # progress extends it
+            part = await self.connection.read(times)
+            if not part:
+                return
+            pending.append(part)
             if b"\n" not in part:
                 continue
-            *lines, pending = pending.split(b"\n")
+            lines = b"".join(pending).split(b"\n")
+            pending = [lines.pop()]
             for line in lines:
-                if line.strip():
-                    yield parse(bytes(line))
+                if line and not line.isspace():
+                    yield parse(line)
 
 
 class Cluster:
@@ -223,9 +226,9 @@ class Cluster:
             connect = min(patience if queue else _CONNECT_TIMEOUT, left)
             if len(self.nodes) == 1:
                 connect = left  # in a burst, a busy process needs long for its TLS handshakes
-            timeouts = {"connect": connect, "write": wait, "read": wait}
+            times = Timeouts(connect, wait, deadline)
             try:
-                return await self._attempt(pool, node, request, timeouts, deadline, slot)
+                return await self._attempt(pool, node, request, times, slot)
             except RondoError as error:
                 failure = error
 
@@ -237,7 +240,7 @@ class Cluster:
                 refusal = failure
             if not _can_fail_over(request, failure) or request.is_too_old_to_resend:
                 raise _overall_error(request, failure, failures)
-            if isinstance(failure.__cause__, httpx.ReadTimeout):
+            if isinstance(failure.__cause__, TimeoutError) and failure.code == "no_answer":
                 abandoned = abandoned or node
             if abandoned and len(failures) == len(self.nodes):
                 if not (request.has_idempotency_key and refusal):
@@ -248,15 +251,10 @@ class Cluster:
         raise _overall_error(request, refusal or failures[0], failures)
 
     async def _attempt(
-        self,
-        pool: Pool,
-        node: Node,
-        request: Request,
-        timeouts: dict[str, float],
-        deadline: float,
-        slot: Slot | None,
+        self, pool: Pool, node: Node, request: Request, times: Timeouts, slot: Slot | None
     ) -> Reply:
-        outgoing = self._build(node, request, timeouts, deadline)
+        target = self._target(node, request, times.deadline)
+        headers = self._headers | request.headers
         generation = pool.generation
         connection = pool.take(node, self._trust.context)
         sent = time.time()
@@ -272,17 +270,16 @@ class Cluster:
 
         pool.watchdog.start(on_silence, request.long_poll)
         try:
-            response = await connection.send(outgoing, deadline)
+            response = await connection.send(request.method, target, headers, request.body, times)
             if request.streaming and response.is_success:
-                timeouts["read"] = _STREAM_IDLE_TIMEOUT  # httpx looks it up again for the body
                 return Reply(node, {}, connection)
-            body = await _read_body(connection, deadline, lambda: pool.watchdog.start(on_silence))
+            body = await connection.read_all(times, lambda: pool.watchdog.start(on_silence))
             document = parse(body) if response.is_success else {}
         except BaseException as error:
             pool.watchdog.stop(on_silence)  # it may set is_late
             connection.close()
-            has_failed = isinstance(error, (*NETWORK_ERRORS, ValueError))
-            if has_failed and not isinstance(error, _TIMEOUTS):
+            has_failed = isinstance(error, NETWORK_ERRORS)
+            if has_failed and not isinstance(error, TimeoutError):
                 self._leave_unresponsive(node)
             elif not is_late:
                 self._probe(pool, node, time.monotonic() - began)
@@ -292,13 +289,13 @@ class Cluster:
             raise
         finally:
             pool.watchdog.stop(on_silence)
-        pool.give_back(node, connection, generation)
+        pool.give_back(connection, generation)
 
-        if date := _parse_date(response.headers.get("Date")):
+        if date := _parse_date(response.header(b"date")):
             node.observe_clock(date, sent)
         if not is_late:
             node.silent_until = 0
-        if response.headers.get("Connection") == "close":  # the node is draining
+        if response.header(b"connection") == "close":  # the node is draining
             self.rotation.demote(node)
         if not response.is_success:
             raise _response_error(node, request, response, body)
@@ -310,16 +307,14 @@ class Cluster:
         Otherwise, callers that never wait for SILENCE_LIMIT would stay at a frozen node.
         """
         limit = max(SILENCE_LIMIT - waited, _MIN_PROBE_TIME)
-        timeouts = {"connect": limit, "write": limit, "read": limit}
 
         async def probe() -> None:
-            deadline = time.monotonic() + limit
-            livez = Request("GET", "/livez", {}, read_only=True, streaming=True)
+            times = Timeouts(limit, limit, time.monotonic() + limit)
             connection = pool.take(node, self._trust.context)
             try:
-                await connection.send(self._build(node, livez, timeouts, deadline), deadline)
+                await connection.send("GET", "/livez", self._headers, None, times)
             except NETWORK_ERRORS as error:
-                if isinstance(error, _TIMEOUTS):  # the next request finds others without delay
+                if isinstance(error, TimeoutError):  # the next request finds others without delay
                     self._leave_unresponsive(node)
             finally:
                 pool.probed.discard(node)
@@ -332,9 +327,8 @@ class Cluster:
             except RuntimeError:  # there is no thread for it; the next abandoned attempt asks again
                 pool.probed.discard(node)
 
-    def _build(
-        self, node: Node, request: Request, timeouts: dict[str, float], deadline: float
-    ) -> httpx.Request:
+    def _target(self, node: Node, request: Request, deadline: float) -> str:
+        """Return the path and the query of one attempt."""
         query = dict(request.query)
         timeout = self._node_timeout(deadline - time.monotonic() - request.long_poll)
         if timeout and not request.streaming:
@@ -346,17 +340,7 @@ class Cluster:
             left = deadline - time.monotonic() + DEADLINE_MARGIN
             latest = datetime.fromtimestamp(time.time() + node.clock_offset + left, UTC)
             query["deadline"] = latest.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-        url = f"{node.url}{request.path}?{encode_query(query)}".removesuffix("?")
-        try:
-            return httpx.Request(
-                request.method,
-                url,
-                headers=self._headers | request.headers,
-                content=request.body,
-                extensions={"timeout": timeouts},
-            )
-        except httpx.InvalidURL as error:
-            raise InvalidArgumentError(f"request to {node.url}: {error}") from error
+        return f"{request.path}?{encode_query(query)}".removesuffix("?")
 
     def _node_timeout(self, left: float) -> float | None:
         """Return a timeout that lets the node report an outcome in time, or None for its own."""
@@ -433,7 +417,7 @@ def network_error(node: Node, request: Request, cause: BaseException) -> RondoEr
     reason = str(cause) or type(cause).__name__
     advice = "".join(f": {text}" for name, text in _TLS_ADVICE.items() if name in reason)
     error: RondoError
-    if isinstance(cause, (httpx.ConnectError, httpx.ConnectTimeout)):
+    if isinstance(cause, ConnectError):
         error = NotAppliedError(f"connect to {node.url}: {reason}{advice}", {"code": "unreachable"})
     else:
         kind = NotAppliedError if request.read_only else OutcomeUnknownError
@@ -442,38 +426,26 @@ def network_error(node: Node, request: Request, cause: BaseException) -> RondoEr
     return error
 
 
-def _response_error(
-    node: Node, request: Request, response: httpx.Response, body: bytes
-) -> RondoError:
-    problem: Document = {"detail": f"{response.reason_phrase} from {node.url}"}
+def _response_error(node: Node, request: Request, response: Response, body: bytes) -> RondoError:
+    problem: Document = {"detail": f"{response.reason.decode('latin-1')} from {node.url}"}
     try:
         problem |= parse(body)
     except ValueError:
         # The HTML page of a proxy adds nothing to the status.
-        if body and not response.headers.get("Content-Type", "").startswith("text/html"):
+        if body and not response.header(b"content-type").startswith("text/html"):
             problem["detail"] += ": " + body[:300].decode(errors="replace").strip()
-    problem["status"] = response.status_code
+    problem["status"] = response.status
     error = from_problem(problem, read_only=request.read_only)
-    error._date = _parse_date(response.headers.get("Date"))
-    retry_after = response.headers.get("Retry-After", "")
+    error._date = _parse_date(response.header(b"date"))
+    retry_after = response.header(b"retry-after")
     if retry_after.isdecimal():
         error.retry_after = min(int(retry_after), 3600)
     return error
 
 
-async def _read_body(connection: Connection, deadline: float, on_part: Callable[[], None]) -> bytes:
-    parts: list[bytes] = []
-    while part := await connection.read(deadline):
-        if parts and time.monotonic() > deadline:  # httpx limits only the wait for each part
-            raise TimeoutError("timed out during the response")
-        parts.append(part)
-        on_part()
-    return b"".join(parts)
-
-
 @lru_cache(maxsize=8)
-def _parse_date(header: str | None) -> float | None:
+def _parse_date(header: str) -> float | None:
     try:
-        return parsedate_to_datetime(header or "").timestamp()
+        return parsedate_to_datetime(header).timestamp()
     except ValueError:
         return None

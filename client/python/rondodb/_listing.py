@@ -11,7 +11,7 @@ from ._errors import InvalidArgumentError, RondoError, from_problem
 from ._failover import NETWORK_ERRORS, Cluster, Reply, network_error
 from ._model import NO_CONTEXT, ChangePage, Entry, Page
 from ._session import Session
-from ._wire import Document, Request, bucket_path, decode_entry, decode_key
+from ._wire import Document, Request, bucket_path, decode_entry, decode_key, decode_listed
 
 _KEYS_PER_PAGE = 1000
 _ENTRIES_PER_PAGE = 200
@@ -21,10 +21,9 @@ _MAX_PAGE_CHANGES = 5000
 _MAX_PAGE_BYTES = 16 << 20
 
 
-async def read_page(
+async def _fetch_page(
     cluster: Cluster, bucket: str, query: dict[str, Any], limit: int, cursor: str | None
-) -> Page:
-    """Return one page of a listing. Without the parameter "values", its entries have only keys."""
+) -> Document:
     parameters = query | {"limit": limit, "cursor": cursor}
     request = Request("GET", bucket_path(bucket), parameters, read_only=True)
     page = (await cluster.send(request, cluster.new_call())).document
@@ -32,30 +31,46 @@ async def read_page(
         raise InvalidArgumentError(
             "the keys are not one group: end the prefix with the bucket's group delimiter"
         )
-    if "values" in query:
-        entries = [decode_entry(bucket, decode_key(found["key"]), found) for found in page["keys"]]
-    else:
-        entries = [Entry(bucket, decode_key(key), "") for key in page["keys"]]
+    return page
+
+
+async def read_page(
+    cluster: Cluster, bucket: str, query: dict[str, Any], limit: int, cursor: str | None
+) -> Page:
+    """Return one page of a listing with values."""
+    page = await _fetch_page(cluster, bucket, query, limit, cursor)
+    entries = decode_listed(bucket, page["keys"])
     return Page(entries, page.get("cursor") or None, page.get("examined", 0))
 
 
-async def paginate(
+async def entry_pages(
     cluster: Cluster, bucket: str, query: dict[str, Any], limit: int | None = None
-) -> AsyncGenerator[Entry, None]:
-    """Yield the entries of all pages of a listing."""
+) -> AsyncGenerator[list[Entry], None]:
+    """Yield all pages of a listing with values."""
     left = sys.maxsize if limit is None else limit
     if left < 0:
         raise InvalidArgumentError("limit is negative: use None for no limit")
-    size = _ENTRIES_PER_PAGE if "values" in query else _KEYS_PER_PAGE
     cursor = None
     while left > 0:
-        page = await read_page(cluster, bucket, query, min(left, size), cursor)
-        for entry in page.entries:
-            yield entry
+        page = await read_page(cluster, bucket, query, min(left, _ENTRIES_PER_PAGE), cursor)
+        left -= len(page.entries)
+        yield page.entries
         if page.cursor is None:
             return
-        left -= len(page.entries)
         cursor = page.cursor
+
+
+async def key_pages(
+    cluster: Cluster, bucket: str, query: dict[str, Any]
+) -> AsyncGenerator[list[str], None]:
+    """Yield all pages of a listing without values."""
+    cursor = None
+    while True:
+        page = await _fetch_page(cluster, bucket, query, _KEYS_PER_PAGE, cursor)
+        yield [key if type(key) is str else decode_key(key) for key in page["keys"]]
+        cursor = page.get("cursor")
+        if not cursor:
+            return
 
 
 async def count_keys(cluster: Cluster, bucket: str, query: dict[str, Any]) -> int:
@@ -199,13 +214,19 @@ class Watcher:
                 self._reply = reply
                 try:
                     async for event in self._events(request, reply):
-                        async for item in self._expand(event):
-                            yield item
+                        is_reset = event.get("reset")
+                        if is_reset:
+                            async for item in self._list_all(event.get("reason", "")):
+                                yield item
+                            listing_rejected = False
+                        if "key" in event:
+                            yield decode_entry(self._bucket, decode_key(event["key"]), event)
+                        if is_reset or "resume_token" in event:
+                            self._resume_token = event.get("resume_token", "")
+                            yield _Position(self._resume_token, event.get("more", False))
                         if "error" in event:  # the stream is blocked, and keeps trying
                             yield from_problem(event["error"], read_only=True)
                         failures = 0
-                        if event.get("reset"):
-                            listing_rejected = False
                 finally:
                     reply.connection.close()
             except RondoError as error:
@@ -227,7 +248,7 @@ class Watcher:
         try:
             async for event in reply.documents():
                 yield event
-        except (*NETWORK_ERRORS, ValueError) as error:
+        except NETWORK_ERRORS as error:
             if isinstance(error, ValueError):
                 self._resume_token = ""  # reading all keys recovers the undecodable change
             self._leave(reply)
@@ -238,23 +259,18 @@ class Watcher:
         if not self._is_stopped:  # a node ends only streams that it cannot serve
             self._cluster.rotation.demote(reply.node)
 
-    async def _expand(self, event: Document) -> AsyncGenerator[_Item, None]:
-        """Yield what an event stands for."""
-        if event.get("reset"):
-            self._resume_token = ""
-            yield _Reset(event.get("reason", ""))
-            try:
-                async for found in paginate(self._cluster, self._bucket, self._listing_query):
+    async def _list_all(self, reason: str) -> AsyncGenerator[_Item, None]:
+        """Yield a reset, and all keys."""
+        self._resume_token = ""
+        yield _Reset(reason)
+        try:
+            async for page in entry_pages(self._cluster, self._bucket, self._listing_query):
+                for found in page:
                     yield found
-            except InvalidArgumentError as error:
-                # The watch of the same keys was valid, so the bucket was dropped between two pages.
-                error.temporary = True
-                raise
-        if "key" in event:
-            yield decode_entry(self._bucket, decode_key(event["key"]), event)
-        if event.get("reset") or "resume_token" in event:
-            self._resume_token = event.get("resume_token", "")
-            yield _Position(self._resume_token, event.get("more", False))
+        except InvalidArgumentError as error:
+            # The watch of the same keys was valid, so the bucket was dropped between two pages.
+            error.temporary = True
+            raise
 
     def _is_new(self, change: Entry) -> bool:
         """Record the state of a key, and report whether it differs from the last one."""

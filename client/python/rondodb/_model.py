@@ -115,9 +115,10 @@ class _KeyState:
     @property
     def value(self) -> Any:
         """The only value, or None if there is none. Raises SiblingsError if there are several."""
-        if len(self.versions) > 1:
+        versions = self.versions
+        if len(versions) > 1:
             raise SiblingsError(f"key {self.key!r} has siblings: use .values, and merge them")
-        return self.versions[0].value if self.versions else None
+        return versions[0].value if versions else None
 
 
 @dataclass

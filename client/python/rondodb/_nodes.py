@@ -4,7 +4,7 @@ import ipaddress
 import math
 import random
 import time
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from ._errors import InvalidArgumentError
 from ._watchdog import SILENCE_LIMIT
@@ -21,6 +21,7 @@ def base_url(address: str, default_scheme: str) -> str:
     try:
         url = urlsplit(f"{default_scheme}://{address}" if is_bare else address)
         needs_port = url.port is None and is_bare
+        (url.hostname or "").encode("idna")
     except ValueError as error:
         raise invalid from error
     if url.scheme not in ("http", "https") or not url.hostname or url.query or url.fragment:
@@ -45,6 +46,13 @@ class Node:
 
     def __init__(self, url: str) -> None:
         self.url = url
+        parts = urlsplit(url)
+        self.uses_tls = parts.scheme == "https"
+        self.host = (parts.hostname or "").encode("idna").decode()
+        self.port = parts.port if parts.port is not None else 443 if self.uses_tls else 80
+        name = f"[{self.host}]" if ":" in self.host else self.host
+        self.authority = name if parts.port is None else f"{name}:{parts.port}"  # the Host header
+        self.path = quote(parts.path, safe="/%:@!$&'()*+,;=")  # under which a proxy has the API
         self.clock_offset = 0.0  # the node's clock minus this machine's
         self.silent_until = 0.0  # the end of its _UNRESPONSIVE_PENALTY
         self._timed_out_at = -math.inf

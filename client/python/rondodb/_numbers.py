@@ -9,7 +9,7 @@ from typing import Any
 # which no value can contain, and loses its quotes afterwards.
 _MARK = secrets.token_hex(16)
 _MARKED = re.compile(f'"{_MARK}([^"]*)"')
-_SHAPES = bytes.maketrans(b"123456789.E", b"0000000000e")
+_EXACT_DIGITS = 15  # a float keeps that many
 _FLOAT_TEXT = re.compile(r"[eE].*|[-.]")
 
 
@@ -32,6 +32,8 @@ def _keep_spelling(text: str) -> float:
 
 def _keep_value(text: str) -> float:
     number = float(text)
+    if len(text) <= _EXACT_DIGITS and 1e-300 < abs(number) < 1e300:
+        return number
     written = repr(number)
     if written == text or _significant_digits(written) == _significant_digits(text):
         return number
@@ -42,10 +44,7 @@ def _significant_digits(text: str) -> str:
     return _FLOAT_TEXT.sub("", text).strip("0")
 
 
-def may_be_rounded(data: bytes) -> bool:
-    """Report cheaply whether JSON may have a number with 16 digits, or 3 in its exponent."""
-    shape = data.translate(_SHAPES, b"-+")
-    return b"0" * 16 in shape or b"0e000" in shape
+VALUE_DECODER = json.JSONDecoder(parse_float=_keep_value)
 
 
 def decode_keeping_values(data: bytes) -> Any:
@@ -70,4 +69,4 @@ def mark(value: Any) -> Any:
 
 
 def unmark(text: str) -> str:
-    return _MARKED.sub(r"\1", text)
+    return _MARKED.sub(r"\1", text) if _MARK in text else text

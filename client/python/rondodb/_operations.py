@@ -11,8 +11,8 @@ from ._wire import (
     Document,
     decode_entry,
     decode_write,
-    encode_json,
     encode_key,
+    encode_string,
     encode_ttl,
     key_text,
 )
@@ -77,31 +77,33 @@ def is_write(operation: Operation) -> bool:
 def encode_operation(
     encoder: ValueEncoder, operation: Operation, context: str | None, bucket: str | None = None
 ) -> bytes:
-    action = type(operation).__name__.lower()
-    fields: Document = {"bucket": bucket, action: encode_key(operation.key), "context": context}
-    value = b""
+    fields = f'{{"{type(operation).__name__.lower()}":{encode_key(operation.key)}'
+    if bucket is not None:
+        fields += f',"bucket":{encode_string(bucket)}'
+    if context is not None:
+        fields += f',"context":{encode_string(context)}'
+    if not isinstance(operation, (Put, Patch)):
+        return fields.encode() + b"}"
+
     if isinstance(operation, Put):
-        data, fields["content_type"] = encoder.encode(operation.value, operation.content_type)
+        data, content_type = encoder.encode(operation.value, operation.content_type)
+        fields += f',"content_type":{encode_string(content_type)}'
         is_json = operation.content_type is None and type(operation.value) is not bytes
-        value = _value_field(data, is_json=is_json)
-    elif isinstance(operation, Patch):
+    else:
         data = encoder.encode_patch(operation.patch)
-        value = _value_field(data, is_json=type(operation.patch) is not bytes)
-    if isinstance(operation, (Put, Patch)):
-        fields["ttl"] = encode_ttl(operation.ttl)
-    fields = {name: field for name, field in fields.items() if field is not None}
-    return encode_json(fields).removesuffix(b"}") + value + b"}"
-
-
-def _value_field(data: bytes, *, is_json: bool) -> bytes:
-    """Only JSON from the encoder is embedded: other bytes could alter the next operation."""
-    return b',"value":%b' % data if is_json else b',"base64":"%b"' % base64.b64encode(data)
+        is_json = type(operation.patch) is not bytes
+    if operation.ttl is not None:
+        fields += f',"ttl":"{encode_ttl(operation.ttl)}"'
+    # Only JSON from the encoder is embedded: other bytes could alter the next operation.
+    if is_json:
+        return b'%b,"value":%b}' % (fields.encode(), data)
+    return b'%b,"base64":"%b"}' % (fields.encode(), base64.b64encode(data))
 
 
 def decode_result(bucket: str, operation: Operation, document: Document) -> Entry | WriteResult:
     if isinstance(operation, Get):
-        return decode_entry(bucket, operation.key, document)
-    return decode_write(bucket, operation.key, document)
+        return decode_entry(bucket, key_text(operation.key), document)
+    return decode_write(bucket, key_text(operation.key), document)
 
 
 def replayed_result(operation: Operation, revision: str) -> Document:

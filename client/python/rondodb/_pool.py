@@ -4,9 +4,10 @@ import ssl
 import threading
 from collections.abc import Callable
 
+from ._http import Connection
 from ._limiter import Limiter
 from ._nodes import Node
-from ._runtime import Connection, Event, Runtime, Work
+from ._runtime import Event, Runtime, Work
 from ._session import Session
 from ._watchdog import Watchdog
 
@@ -33,24 +34,31 @@ class Pool:
         self._runtime = runtime
         self._max_idle = 2 * max_in_flight  # for all nodes together
         self._mutex = threading.Lock()  # guards _idle and generation
-        self._idle: list[tuple[Node, Connection]] = []  # the most recently used is last
+        self._idle: list[Connection] = []  # the most recently used is last
         self._cleanups: set[Event] = set()
         self._shutdown_hook = runtime.at_shutdown(self.close)
 
     def take(self, node: Node, tls: Callable[[], ssl.SSLContext]) -> Connection:
+        while connection := self._take_idle(node):
+            if connection.is_fresh():
+                return connection
+            connection.close()
+        return Connection(self._runtime, node, tls)
+
+    def _take_idle(self, node: Node) -> Connection | None:
         with self._mutex:
             for position in reversed(range(len(self._idle))):
-                if self._idle[position][0] is node:
-                    return self._idle.pop(position)[1]
-        return self._runtime.connection(tls(), self.clean_up)
+                if self._idle[position].node is node:
+                    return self._idle.pop(position)
+        return None
 
-    def give_back(self, node: Node, connection: Connection, generation: int) -> None:
+    def give_back(self, connection: Connection, generation: int) -> None:
         with self._mutex:
-            if generation == self.generation:
-                self._idle.append((node, connection))
+            if generation == self.generation and connection.is_reusable:
+                self._idle.append(connection)
                 if len(self._idle) <= self._max_idle:
                     return
-                _, connection = self._idle.pop(0)
+                connection = self._idle.pop(0)
         connection.close()
 
     def disconnect(self) -> None:
@@ -59,7 +67,7 @@ class Pool:
             self.generation += 1
             idle = self._idle
             self._idle = []
-        for _, connection in idle:
+        for connection in idle:
             connection.close()
 
     def clean_up(self, work: Work) -> Event:
@@ -92,3 +100,4 @@ class Pool:
             for done in cleanups:
                 await done.wait(None)
             self.disconnect()  # the release of a lock has used a connection
+        await self._runtime.sleep(0)  # an event loop closes sockets in its next turn

@@ -16,7 +16,6 @@ class Trust:
     def __init__(
         self, tls: ssl.SSLContext | None, ca_file: str | os.PathLike[str] | None, uses_https: bool
     ) -> None:
-        # httpx would take False as permission to trust any certificate.
         if tls is not None and not isinstance(tls, ssl.SSLContext):
             raise InvalidArgumentError("tls must be an ssl.SSLContext, or None")
         if tls is not None and ca_file is not None:

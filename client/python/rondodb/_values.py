@@ -77,13 +77,15 @@ def _check_exact_types(value: Any) -> bool:
     has_stored_float = False
     if kind is list:
         for element in value:
-            has_stored_float |= _check_exact_types(element)
+            if type(element) not in _SCALARS:
+                has_stored_float |= _check_exact_types(element)
         return has_stored_float
     if kind is dict:
         for name, element in value.items():
             if type(name) is not str:
                 raise TypeError(f"the dict key {name!r} would come back as a str: convert it")
-            has_stored_float |= _check_exact_types(element)
+            if type(element) not in _SCALARS:
+                has_stored_float |= _check_exact_types(element)
         return has_stored_float
     if kind is StoredFloat:
         return True

@@ -5,27 +5,32 @@ import json
 import math
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
 from ._errors import InvalidArgumentError
 from ._model import UNSET, Duration, Entry, Key, Receipt, Unset, Version, WriteResult, is_json
-from ._numbers import StoredFloat, may_be_rounded
+from ._numbers import VALUE_DECODER, StoredFloat
 
 Document = dict[str, Any]
 
 _PLAIN_SEGMENT = re.compile(r"(?!\.\.?$)[A-Za-z0-9._~:@=,-]+")
-_VALUE_FIELD = re.compile(r'[{,]"value":(\s*)')
+_VALUE_FIELD = '"value":'
+_VALUE_FIELD_LENGTH = len(_VALUE_FIELD)
 _SPACE = re.compile(r"\s*")
 _TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|[\[\]{}]|[\w.+-]+')
 _NESTING = {"[": 1, "{": 1, "]": -1, "}": -1}
 _RECEIPT_FIELDS = {f.name for f in fields(Receipt)}
 _TXN_RETRY_WINDOW = 300  # seconds; half the time for which nodes remember a transaction's key
-_DECODER = json.JSONDecoder()
+# The core of raw_decode, which takes a fifth longer for a small value.
+_scan: Callable[[str, int], tuple[Any, int]] = vars(VALUE_DECODER)["scan_once"]
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+encode_string = json.JSONEncoder().encode
 
 
 @dataclass
@@ -98,9 +103,16 @@ def encode_ttl(ttl: Duration | None) -> str | None:
 
 
 def encode_fields(paths: Sequence[str] | None) -> str | None:
+    if paths is None:
+        return None
     if isinstance(paths, str):
         raise InvalidArgumentError("fields is one string: pass a list of paths")
-    return None if paths is None else ",".join(paths)
+    for path in paths:
+        if "," in path:  # the node would take it for two paths
+            raise InvalidArgumentError(
+                f'the path {path!r} has a comma: list each path alone, or write ."a\\u002cb"'
+            )
+    return ",".join(paths)
 
 
 def condition(name: str, value: str | Unset) -> str | None:
@@ -126,11 +138,14 @@ def key_text(key: Key) -> str:
     return key_bytes(key).decode("utf-8", "surrogateescape")
 
 
-def encode_key(key: Key) -> str | Document:
+def encode_key(key: Key) -> str:
+    """Return a key as JSON."""
+    if type(key) is str and key.isascii():
+        return encode_string(key)
     try:
-        return key_bytes(key).decode()
+        return encode_string(key_bytes(key).decode())
     except UnicodeDecodeError:
-        return {"base64": base64.b64encode(key_bytes(key)).decode()}
+        return '{"base64":"%s"}' % base64.b64encode(key_bytes(key)).decode()
 
 
 def decode_key(key: str | Document) -> str:
@@ -190,39 +205,47 @@ def encode_json(value: object) -> bytes:
 
 
 def parse(body: bytes) -> Document:
-    """Parse a response, in which each field "value" becomes a pair: its text, and decoded.
+    """Parse a response, in which each field "value" becomes a pair: its bytes, and decoded.
 
     The values are cut out first, because encoding them again would change their white space and
     numbers. _VALUE_FIELD cannot match within a string, where quotes are escaped.
     """
     text = body.decode()
     envelope = []
-    values: list[tuple[str, Any]] = []
-    position = 0
-    while match := _VALUE_FIELD.search(text, position):
-        start = match.start(1)
-        envelope.append(f"{text[position:start]}{len(values)}")
-        decoded, position = _scan_value(text, match.end())
-        if space := _SPACE.match(text, position):
-            position = space.end()
-        values.append((text[start:position], decoded))
-    envelope.append(text[position:])
-
-    def restore(document: Document) -> Document:
-        if "value" in document:
-            document["value"] = values[document["value"]]
-        return document
-
-    document = json.loads("".join(envelope), object_hook=restore if values else None)
+    values: list[tuple[bytes, Any]] = []
+    end = 0
+    while (start := text.find(_VALUE_FIELD, end)) >= 0:
+        start += _VALUE_FIELD_LENGTH
+        envelope.append(text[end:start])
+        try:
+            decoded, end = _scan(text, start)
+            if text[end] != ",":
+                end = _skip_space(text, end)
+        except (StopIteration, IndexError, RecursionError, ValueError):
+            decoded, end = _scan_unusual(text, start)
+        values.append((text[start:end].encode(), decoded))
+    if values:
+        # Nodes never send NaN, so it can mark where the pairs belong.
+        envelope.append(text[end:])
+        decoder = json.JSONDecoder(parse_constant=partial(next, iter(values)))
+        document = decoder.decode("NaN".join(envelope))
+    else:
+        document = VALUE_DECODER.decode(text)
     if not isinstance(document, dict):
         raise ValueError("the response is not a JSON object")
     return document
 
 
-def _scan_value(text: str, start: int) -> tuple[Any, int]:
-    """Return the JSON value that begins at start (None if Python cannot decode it), and its end."""
+def _skip_space(text: str, position: int) -> int:
+    space = _SPACE.match(text, position)
+    return space.end() if space else position
+
+
+def _scan_unusual(text: str, start: int) -> tuple[Any, int]:
+    """Return a value (None if Python cannot decode it) and its end, with white space around it."""
     try:
-        return _DECODER.raw_decode(text, start)
+        decoded, end = VALUE_DECODER.raw_decode(text, _skip_space(text, start))
+        return decoded, _skip_space(text, end)
     except (RecursionError, ValueError):
         # Nodes accept deeper nesting and longer numbers than Python does. One such value must not
         # make a whole listing unreadable.
@@ -230,25 +253,38 @@ def _scan_value(text: str, start: int) -> tuple[Any, int]:
         for token in _TOKEN.finditer(text, start):
             depth += _NESTING.get(token[0], 0)
             if depth == 0:
-                return None, token.end()
+                return None, _skip_space(text, token.end())
         raise ValueError("a value is incomplete") from None
 
 
-def decode_entry(bucket: str, key: Key, document: Document) -> Entry:
-    return Entry(
-        bucket=bucket,
-        key=key_text(key),
-        context=document.get("context", ""),
-        versions=[_decode_version(version) for version in document.get("values", ())],
-        receipt=_decode_receipt(document["receipt"]) if "receipt" in document else None,
-    )
+def decode_entry(bucket: str, key: str, document: Document) -> Entry:
+    """Return the state of a key, which must be a result of key_text or decode_key."""
+    receipt = _decode_receipt(document["receipt"]) if "receipt" in document else None
+    return Entry(bucket, key, document.get("context", ""), _decode_versions(document), receipt)
 
 
-def decode_write(bucket: str, key: Key, document: Document) -> WriteResult:
+def decode_listed(bucket: str, documents: list[Document]) -> list[Entry]:
+    """Return the entries of a page. Further calls for each would be a tenth of its cost."""
+    return [
+        Entry(
+            bucket,
+            key if type(key := found["key"]) is str else decode_key(key),
+            found.get("context", ""),
+            _decode_versions(found),
+        )
+        for found in documents
+    ]
+
+
+def decode_write(bucket: str, key: str, document: Document) -> WriteResult:
     return WriteResult(
-        **vars(decode_entry(bucket, key, document)),
-        expires=_decode_time(document.get("expires")),
-        replayed=document.get("replayed", False),
+        bucket,
+        key,
+        document.get("context", ""),
+        _decode_versions(document),
+        _decode_receipt(document["receipt"]) if "receipt" in document else None,
+        datetime.fromisoformat(document["expires"]) if document.get("expires") else None,
+        document.get("replayed", False),
     )
 
 
@@ -259,26 +295,28 @@ def _decode_receipt(document: Document) -> Receipt:
         return Receipt(**{name: document[name] for name in document.keys() & _RECEIPT_FIELDS})
 
 
-def _decode_version(document: Document) -> Version:
-    text, decoded = document.get("value", ("", None))
-    if "base64" in document:
-        data = base64.b64decode(document["base64"])
-    elif is_json(document["content_type"]):
-        data = text.encode()
-    else:
-        data = decoded.encode()
-    version = Version(
-        data=data,
-        content_type=document["content_type"],
-        version=document.get("version", ""),
-        modified=_decode_time(document.get("modified")),
-        expires=_decode_time(document.get("expires")),
-        _exact_expires=document.get("expires"),
-    )
-    if decoded is not None and not may_be_rounded(data):
-        version.value = decoded
-    return version
-
-
-def _decode_time(text: str | None) -> datetime | None:
-    return datetime.fromisoformat(text) if text else None
+def _decode_versions(document: Document) -> list[Version]:
+    versions = []
+    for found in document.get("values", ()):
+        content_type = found["content_type"]
+        if "base64" in found:
+            data = base64.b64decode(found["base64"])
+            decoded = None
+        else:
+            data, decoded = found["value"]
+            if content_type != "application/json" and not is_json(content_type):
+                data = decoded.encode()
+        modified = found.get("modified")
+        expires = found.get("expires")
+        version = Version(
+            data,
+            content_type,
+            found.get("version", ""),
+            modified and datetime.fromisoformat(modified),
+            expires and datetime.fromisoformat(expires),
+            expires,
+        )
+        if decoded is not None:
+            version.value = decoded
+        versions.append(version)
+    return versions

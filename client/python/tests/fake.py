@@ -1,33 +1,57 @@
 """Scripted nodes in virtual time. The conformance suite covers real ones."""
 
 import json
-import math
 import ssl
 import unittest
+from dataclasses import dataclass
 from typing import Any
 from unittest import mock
-
-import httpx
+from urllib.parse import SplitResult, parse_qsl, urlsplit
 
 import rondodb
-from rondodb._runtime import BlockingRuntime, Connection, Event, _BlockingEvent
+from rondodb._http import ConnectError
+from rondodb._runtime import BlockingRuntime, Event, _BlockingEvent
+from rondodb._sockets import Socket
 
 # What a node does with a request. A float is a success after that many seconds.
-Step = httpx.Response | BaseException | float
+Step = bytes | BaseException | float
 
-REFUSED = httpx.ConnectError("connection refused")
-BROKEN = httpx.ReadError("connection reset")
+REFUSED = ConnectError("connection refused")
+BROKEN = ConnectionResetError("connection reset")
 SILENT = float("inf")
 PATIENCE = 120  # real seconds for what must happen eventually
 
 
-def ok(**fields: object) -> httpx.Response:
-    return httpx.Response(200, text=json.dumps({"context": "7"} | fields, separators=(",", ":")))
+def response(status: int, text: str = "", **headers: str) -> bytes:
+    body = text.encode()
+    headers["Content-Length"] = str(len(body))
+    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    return f"HTTP/1.1 {status} Status\r\n{lines}\r\n".encode() + body
 
 
-def problem(status: int, code: str, detail: str = "", **headers: str) -> httpx.Response:
+def ok(**fields: object) -> bytes:
+    return response(200, json.dumps({"context": "7"} | fields, separators=(",", ":")))
+
+
+def problem(status: int, code: str, detail: str = "", **headers: str) -> bytes:
     document = {"code": code, "outcome": "not_applied", "detail": detail}
-    return httpx.Response(status, json=document, headers=headers)
+    return response(status, json.dumps(document), **headers)
+
+
+@dataclass
+class Request:
+    method: str
+    url: SplitResult
+    headers: dict[str, str]
+    content: bytes
+
+    @classmethod
+    def parse(cls, scheme: str, data: bytes) -> "Request":
+        head, _, content = data.partition(b"\r\n\r\n")
+        first, *lines = head.decode().split("\r\n")
+        method, target, _ = first.split(" ")
+        headers = dict(line.split(": ", 1) for line in lines)
+        return cls(method, urlsplit(f"{scheme}://{headers['Host']}{target}"), headers, content)
 
 
 class _VirtualEvent(_BlockingEvent):
@@ -38,18 +62,50 @@ class _VirtualEvent(_BlockingEvent):
         return await super().wait(0 if is_due else PATIENCE)
 
 
+class _FakeSocket:
+    def __init__(self, fake: "FakeRuntime", scheme: str) -> None:
+        self._fake = fake
+        self._scheme = scheme
+        self._sent = b""
+
+    async def send(self, data: memoryview, timeout: float) -> int:
+        self._sent += data
+        return len(data)
+
+    async def receive(self, timeout: float) -> bytes:
+        request = Request.parse(self._scheme, self._sent)
+        self._sent = b""
+        step = self._fake.next_step(request)
+        if isinstance(step, float):
+            self._fake.now += min(step, timeout)
+            step = ok() if step < timeout else TimeoutError("timed out")
+        if isinstance(step, BaseException):
+            raise step
+        return step
+
+    def is_quiet(self) -> bool:
+        return True
+
+    def interrupt(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+
 class FakeRuntime(BlockingRuntime):
     def __init__(self) -> None:
         self.now = 0.0
         self.script: list[Step] = []
-        self.requests: list[httpx.Request] = []
+        self.requests: list[Request] = []
         self.connections = 0
-        self.probe: httpx.Response | Exception = ok()  # the result of each probe, outside the script
-        self.body = b""
+        self.probe: Step = ok()  # the result of each probe, outside the script
 
-    def connection(self, tls: ssl.SSLContext, clean_up: object) -> Connection:
+    async def connect(
+        self, host: str, port: int, tls: ssl.SSLContext | None, timeout: float
+    ) -> Socket:
         self.connections += 1
-        return self
+        return _FakeSocket(self, "https" if tls else "http")
 
     def event(self) -> Event:
         return _VirtualEvent()
@@ -57,32 +113,11 @@ class FakeRuntime(BlockingRuntime):
     async def sleep(self, seconds: float) -> None:
         self.now += seconds
 
-    async def send(self, request: httpx.Request, deadline: float) -> httpx.Response:
+    def next_step(self, request: Request) -> Step:
         if request.url.path == "/livez":
-            if isinstance(self.probe, Exception):
-                raise self.probe
             return self.probe
         self.requests.append(request)
-        step = self.script.pop(0)
-        if isinstance(step, float):
-            timeout = request.extensions["timeout"]["read"]
-            self.now += min(step, timeout)
-            step = ok() if step < timeout else httpx.ReadTimeout("timed out")
-        if isinstance(step, BaseException):
-            raise step
-        self.body = step.content
-        return step
-
-    async def read(self, deadline: float = math.inf) -> bytes:
-        body = self.body
-        self.body = b""
-        return body
-
-    def interrupt(self) -> None:
-        pass
-
-    def close(self) -> None:
-        pass
+        return self.script.pop(0)
 
 
 class ScriptedTest(unittest.TestCase):
@@ -103,7 +138,7 @@ class ScriptedTest(unittest.TestCase):
         self.fake.script += steps
 
     def hosts(self) -> str:
-        return "".join(request.url.host for request in self.fake.requests)
+        return "".join(request.url.hostname or "" for request in self.fake.requests)
 
     def methods(self) -> list[str]:
         return [request.method for request in self.fake.requests]
@@ -112,7 +147,7 @@ class ScriptedTest(unittest.TestCase):
         return [request.headers.get(name, "") for request in self.fake.requests]
 
     def parameters(self, name: str) -> list[str]:
-        return [request.url.params.get(name, "") for request in self.fake.requests]
+        return [dict(parse_qsl(request.url.query)).get(name, "") for request in self.fake.requests]
 
     def last_body(self) -> Any:
         return json.loads(self.fake.requests[-1].content)

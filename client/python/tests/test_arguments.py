@@ -6,11 +6,9 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, assert_type
 from unittest import mock
 
-import httpx
-
 import rondodb
 
-from .fake import ScriptedTest, ok
+from .fake import ScriptedTest, ok, response
 
 if TYPE_CHECKING:
     # The blocking methods keep their signatures: mypy reports an "ignore" that is not needed.
@@ -87,11 +85,11 @@ class ArgumentTest(ScriptedTest):
         self.assertFalse(inspect.iscoroutinefunction(inspect.unwrap(rondodb.Client.get)))
 
     def test_awkward_keys_go_in_the_query(self) -> None:
-        targets = {"a/b": b"a/b", "../x": b"?key=..%2Fx", "%41 \udcff": b"?key=%2541%20%FF"}
+        targets = {"a/b": "a/b", "../x": "?key=..%2Fx", "%41 \udcff": "?key=%2541%20%FF"}
         for key, target in targets.items():
             self.script(ok())
             self.db.get("b", key)
-            self.assertEqual(self.fake.requests[-1].url.raw_path, b"/v1/kv/b/" + target)
+            self.assertEqual(self.fake.requests[-1].url.geturl(), "http://a:7070/v1/kv/b/" + target)
 
     def test_every_call_sends_its_consistency_levels(self) -> None:
         read: dict[str, Any] = {"r": "all", "sloppy": False}
@@ -120,7 +118,7 @@ class ArgumentTest(ScriptedTest):
             call()
             for request, query in zip(self.fake.requests, queries, strict=True):
                 with self.subTest(i):
-                    self.assertIn(query, request.url.query.decode())
+                    self.assertIn(query, request.url.query)
 
     def test_durations(self) -> None:
         self.script(ok(), ok(), ok())
@@ -132,11 +130,26 @@ class ArgumentTest(ScriptedTest):
     def test_json_keeps_its_bytes(self) -> None:
         values = [' {"value": 1.10}\n', "null", '"é"', "9" * 5000, "[" * 9000 + '"]"' + "]" * 9000]
         versions = ",".join('{"value":%s,"content_type":"application/json"}' % v for v in values)
-        self.script(httpx.Response(200, text='{"key":"{\\"value\\":","values":[%s]}' % versions))
+        self.script(response(200, '{"key":"{\\"value\\":","values":[%s]}' % versions))
         found = self.db.get("b", "k")
         self.assertEqual([version.data.decode() for version in found.versions], values)
         self.assertEqual([v.value for v in found.versions[:3]], [{"value": 1.1}, None, "é"])
         self.assertRaises(rondodb.SiblingsError, lambda: found.value)
+
+    def test_fields_are_paths_without_commas(self) -> None:
+        for fields in ("name", ["name,price"]):
+            self.assertRaises(rondodb.InvalidArgumentError, self.db.get, "b", "k", fields=fields)
+
+    def test_session_refuses_fields_where_it_would_remember_the_context(self) -> None:
+        session = self.db.session()
+        calls = {session.get: "k", session.get_all: ["k"], session.batch: [rondodb.Get("k")]}
+        for call, keys in calls.items():
+            self.assertRaises(rondodb.InvalidArgumentError, call, "b", keys, fields=["name"])
+
+    def test_filter_continues_after_empty_pages(self) -> None:
+        self.script(ok(keys=[], cursor="c"), ok(keys=["k"]))
+        self.assertEqual(list(self.db.list("b", where={"n": {"$lt": 10}})), ["k"])
+        self.assertEqual(self.parameters("where"), ['{"n":{"$lt":10}}'] * 2)
 
     def test_receipt_may_gain_fields(self) -> None:
         self.script(ok(receipt={"n": 3, "future": 1}))

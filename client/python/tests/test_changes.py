@@ -1,18 +1,16 @@
 from unittest import mock
 
-import httpx
-
 import rondodb
 
-from .fake import ScriptedTest, ok, problem
+from .fake import ScriptedTest, ok, problem, response
 
 DELETED = '{"key":"a","context":"1"}'
 RESET = '{"reset":true,"reason":"changes_lost","resume_token":"R"}'
 TOKEN = '{"resume_token":"T"}'
 
 
-def stream(*lines: str) -> httpx.Response:
-    return httpx.Response(200, text="\n".join(lines) + "\n")
+def stream(*lines: str) -> bytes:
+    return response(200, "\n".join(lines) + "\n")
 
 
 class ChangesTest(ScriptedTest):

@@ -5,11 +5,9 @@ import types
 from collections.abc import Callable
 from typing import Any
 
-import httpx
-
 import rondodb
 
-from .fake import ScriptedTest, ok
+from .fake import ScriptedTest, ok, response
 
 ROUNDED = ["1.234567890123456789", "9007199254740993.0", "1e-400", "-1E+400", "1.7e-323"]
 A = "0.10000000000000000001"
@@ -21,8 +19,8 @@ def entry(*texts: str) -> str:
     return f'{{"context":"c","values":[{versions}]}}'
 
 
-def respond(text: str) -> httpx.Response:
-    return httpx.Response(200, content=text)
+def respond(text: str) -> bytes:
+    return response(200, text)
 
 
 class NumbersTest(ScriptedTest):
@@ -61,7 +59,7 @@ class NumbersTest(ScriptedTest):
         self.script(respond(entry(A)), ok(keys=[], receipt={}))
         number = self.db.get("b", "k").value
         list(self.db.find("b", "n", number))
-        self.assertEqual(self.fake.requests[-1].url.params["is"], A)
+        self.assertEqual(self.parameters("is")[-1], A)
 
     def test_transaction_keeps_digits(self) -> None:
         self.script(respond(f'{{"results":[{entry(f"[1.10,{A}]")}]}}'), ok(results=[{}, {}]))

@@ -3,11 +3,9 @@ import uuid
 from collections.abc import Iterator
 from unittest import mock
 
-import httpx
-
 import rondodb
 
-from .fake import BROKEN, REFUSED, SILENT, ScriptedTest, ok, problem
+from .fake import BROKEN, REFUSED, SILENT, ScriptedTest, ok, problem, response
 
 UNAVAILABLE = problem(503, "quorum_unavailable")
 CONFLICT = problem(412, "precondition_failed")
@@ -22,7 +20,8 @@ class FailoverTest(ScriptedTest):
         self.assertEqual(self.hosts(), "abcc")
 
     def test_write_that_may_be_applied_is_not_repeated(self) -> None:
-        pages = [httpx.Response(status, html="<p>") for status in (200, 408, 502)]
+        html = {"Content-Type": "text/html"}
+        pages = [response(status, "<p>", **html) for status in (200, 408, 502)]
         self.script(BROKEN, SILENT, *pages)
         for _ in range(5):
             self.assertRaises(rondodb.OutcomeUnknownError, self.db.put, "b", "k", 1)
@@ -47,7 +46,7 @@ class FailoverTest(ScriptedTest):
     def test_short_timeout_is_not_held_against_a_node(self) -> None:
         db = rondodb.Client("a,b,c", timeout=0.1)
         unknown = {"status": 504, "outcome": "unknown"}
-        self.script(SILENT, httpx.Response(504), ok(results=[unknown]), ok())
+        self.script(SILENT, response(504), ok(results=[unknown]), ok())
         for _ in range(2):
             self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
         db.batch("b", [rondodb.Delete("k")])
@@ -57,7 +56,7 @@ class FailoverTest(ScriptedTest):
 
     def test_node_that_keeps_timing_out_is_left(self) -> None:
         db = rondodb.Client("a,b,c", timeout=1)
-        self.script(httpx.Response(504), httpx.Response(504), ok())
+        self.script(response(504), response(504), ok())
         self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
         with mock.patch("rondodb._nodes.SILENCE_LIMIT", 0):
             self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
@@ -73,7 +72,7 @@ class FailoverTest(ScriptedTest):
 
     def test_short_timeout_still_leaves_a_frozen_node(self) -> None:
         db = rondodb.Client("a,b,c", timeout=0.1)
-        self.fake.probe = httpx.ReadTimeout("timed out")
+        self.fake.probe = TimeoutError("timed out")
         self.script(SILENT, ok())
         self.assertRaises(rondodb.OutcomeUnknownError, db.put, "b", "k", 1)
         db.close()
@@ -190,12 +189,12 @@ class CompoundCallTest(ScriptedTest):
 
     def test_incomplete_delete_by_prefix_is_unknown(self) -> None:
         for body in '{"deleted":1}\n', '{"done":true,"error":"no quorum"}\n':
-            self.script(httpx.Response(200, text=body))
+            self.script(response(200, body))
             self.assertRaises(rondodb.OutcomeUnknownError, self.db.delete_prefix, "b", "a/")
 
     def test_session_forgets_the_revision_of_an_absent_key(self) -> None:
         for context in "8", "none":  # before and after its tombstone is collected
-            absent = httpx.Response(404, json={"code": "key_not_found", "context": context})
+            absent = response(404, '{"code":"key_not_found","context":"%s"}' % context)
             self.script(ok(), absent, ok())
             session = self.db.session()
             session.put("b", "k", 1)
@@ -205,8 +204,8 @@ class CompoundCallTest(ScriptedTest):
 
     def test_watch_resumes_without_an_incomplete_line(self) -> None:
         change = '{"key":"%s","values":[{"value":1,"content_type":"application/json"}]}'
-        self.script(httpx.Response(200, text='{"resume_token":"t"}\n' + change % "cut"))
-        self.script(httpx.Response(200, text=change % "whole" + "\n"))
+        self.script(response(200, '{"resume_token":"t"}\n' + change % "cut"))
+        self.script(response(200, change % "whole" + "\n"))
         self.assertEqual(next(self.db.watch("b")).key, "whole")
         self.assertEqual(self.parameters("since"), ["", "t"])
 
@@ -215,7 +214,7 @@ class CompoundCallTest(ScriptedTest):
         session = self.db.session()
         watches = [self.db.watch("b"), session.watch("b")]
         for watch in watches:
-            self.script(httpx.Response(200, text=change % "first" + change % "second"))
+            self.script(response(200, change % "first" + change % "second"))
             next(watch)
         session.close()
         self.assertEqual(next(watches[0]).key, "second")
@@ -233,9 +232,9 @@ class CompoundCallTest(ScriptedTest):
         key = {"key": "k", "context": "1", "values": values}
         for drops in (1, 2):
             for _ in range(drops):
-                self.script(httpx.Response(200, text='{"reset":true}\n'))
+                self.script(response(200, '{"reset":true}\n'))
                 self.script(ok(keys=[key], cursor="c"), problem(400, "invalid_argument"))
-            self.script(httpx.Response(200, text='{"reset":true}\n'), ok(keys=[]))
+            self.script(response(200, '{"reset":true}\n'), ok(keys=[]))
             errors: list[rondodb.RondoError] = []
             watch = self.db.watch("b", on_error=errors.append)
             self.assertEqual([next(watch).exists, next(watch).exists], [True, False])

@@ -3,11 +3,9 @@
 from collections.abc import Callable
 from typing import Any
 
-import httpx
-
 import rondodb
 
-from .fake import ScriptedTest, ok
+from .fake import ScriptedTest, ok, response
 
 
 class SessionTest(ScriptedTest):
@@ -37,11 +35,11 @@ class SessionTest(ScriptedTest):
             ("7", {}, {"context": "9", "values": values}, "9"),
             ("none", {}, {"context": "causal"}, "causal"),
         ]
-        for earlier, options, response, want in cases:
+        for earlier, options, reply, want in cases:
             for i, patch in enumerate(patches):
-                with self.subTest(i, earlier=earlier, options=options, response=response):
+                with self.subTest(i, earlier=earlier, options=options, reply=reply):
                     session = self.session_that_has_read("k", earlier)
-                    self.script(ok(**response, results=[response | {"status": 200}]))
+                    self.script(ok(**reply, results=[reply | {"status": 200}]))
                     patch(session, options)
                     self.assertEqual(self.context_of_put(session, "k"), want)
 
@@ -55,6 +53,6 @@ class SessionTest(ScriptedTest):
         for bucket, prefix, key, want in cases:
             with self.subTest(bucket=bucket, prefix=prefix):
                 session = self.session_that_has_read(key, "7")
-                self.script(httpx.Response(200, text='{"deleted":1,"done":true,"ok":true}\n'))
+                self.script(response(200, '{"deleted":1,"done":true,"ok":true}\n'))
                 session.delete_prefix(bucket, prefix)
                 self.assertEqual(self.context_of_put(session, key), want)

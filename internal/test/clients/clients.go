@@ -15,7 +15,7 @@ import (
 	"github.com/rondodb/rondo/node"
 )
 
-// Python returns the interpreter that has httpx and the build tools: $PYTHON, or else Debian's, even
+// Python returns the interpreter that has httptools and the build tools: $PYTHON, or else Debian's, even
 // if PATH has another.
 func Python() string { return cmp.Or(os.Getenv("PYTHON"), "/usr/bin/python3") }
 
@@ -27,7 +27,7 @@ func Need(t testing.TB) {
 			effort.Missing(t, "Node.js, npm and TypeScript are needed: "+err.Error())
 		}
 	}
-	NeedModules(t, "build", "httpx", "pip", "wheel")
+	NeedModules(t, "build", "httptools", "pip", "wheel")
 }
 
 // NeedModules calls effort.Missing unless Python finds the modules. Debian has each as python3-NAME.

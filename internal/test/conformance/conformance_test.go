@@ -77,7 +77,7 @@ func (s suite) testScenarios(t *testing.T) {
 
 // testLanguages runs the tests that need the values or the runtime of one language.
 func (s suite) testLanguages(t *testing.T) {
-	clients.NeedModules(t, "hypothesis")
+	clients.NeedModules(t, "anyio", "hypothesis")
 	for name, line := range map[string][]string{
 		"python":     {clients.Python(), "test_python.py"},
 		"typescript": {"node", "test_typescript.mjs"},
