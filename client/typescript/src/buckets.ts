@@ -67,8 +67,8 @@ export async function deletePrefix(transport: Transport, call: Call, bucket: str
     const { node, body } = await transport.sendUntilAdmitted<Reader>(request, call, slot);
     let progress: Progress | undefined;
     try {
-      for await (const line of readLines(body, call.signal, () => call.until - performance.now())) {
-        progress = JSON.parse(line);
+      for await (const lines of readLines(body, call.signal, () => call.until - performance.now())) {
+        for (const line of lines) progress = JSON.parse(line);
         noteProgress(call);
       }
     } catch (error) {

@@ -5,7 +5,7 @@ import { type Entry, EXISTS, type Key, NO_CONTEXT, ReadResult, type Version, typ
 import { aborted, asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
 import { patchExisting, sendOnce } from "./idempotency.js";
 import { type Call, noteProgress } from "./limiter.js";
-import { countKeys, listEntries, type Listing, listKeys, listPage, type Page, rangeQuery } from "./list.js";
+import { countKeys, entryPages, keyPages, type Listing, listPage, type Page, rangeQuery } from "./list.js";
 import { Lock } from "./lock.js";
 import { StoredNumbers } from "./numbers.js";
 import { type Operation, PreparedOperation, type TxnOperation } from "./operation.js";
@@ -165,19 +165,25 @@ export class Client {
   async *list(bucket: string, ...rest: [prefix?: Key, options?: ListOptions]): AsyncGenerator<string, void> {
     const [prefix, options] = prefixAndOptions(rest);
     checkOptions(options, SUPPORTED.list);
-    yield* listKeys(this.#transport, { ...options, bucket, query: prefixQuery(prefix) });
+    for await (const page of keyPages(this.#transport, { ...options, bucket, query: prefixQuery(prefix) })) {
+      for (const key of page) yield key;
+    }
   }
 
   /** Yields the keys of one key group in order. The prefix must contain the bucket's delimiter, as in "room42/". */
   async *group<T = unknown>(bucket: string, prefix: Key, options: GroupOptions = {}): AsyncGenerator<Entry<T>, void> {
     checkOptions(options, SUPPORTED.group);
-    yield* listEntries<T>(this.#transport, groupListing(bucket, prefix, options));
+    for await (const page of entryPages<T>(this.#transport, groupListing(bucket, prefix, options))) {
+      for (const entry of page) yield entry;
+    }
   }
 
   /** Yields matching keys in the order of the secondary index `by`, such as "email" or "city,since". */
   async *find<T = unknown>(bucket: string, by: string, options: FindOptions = {}): AsyncGenerator<Entry<T>, void> {
     checkOptions(options, SUPPORTED.find);
-    yield* listEntries<T>(this.#transport, indexListing(bucket, by, options));
+    for await (const page of entryPages<T>(this.#transport, indexListing(bucket, by, options))) {
+      for (const entry of page) yield entry;
+    }
   }
 
   /**

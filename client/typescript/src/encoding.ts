@@ -8,6 +8,11 @@ export const LONE_SURROGATE = /\p{Surrogate}/u;
 /** In a key, a byte that is not part of valid UTF-8 is this code unit plus the byte, as in PEP 383. */
 const ESCAPE_BASE = 0xdc00;
 
+/** In Node.js, it is many times as fast as atob and btoa. */
+const { Buffer } = globalThis as {
+  Buffer?: { from(data: Uint8Array | string, encoding?: "base64"): Uint8Array & { toString(encoding: "base64"): string } };
+};
+
 const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Refuses names that fetch or a proxy could turn into another path. */
@@ -82,6 +87,7 @@ export function prefixQuery(prefix: Key): string {
 }
 
 export function toBase64(bytes: Uint8Array): string {
+  if (Buffer) return Buffer.from(bytes).toString("base64");
   const step = 8192; // a call can have only so many arguments
   let binary = "";
   for (let i = 0; i < bytes.length; i += step) binary += String.fromCharCode(...bytes.subarray(i, i + step));
@@ -89,6 +95,7 @@ export function toBase64(bytes: Uint8Array): string {
 }
 
 export function fromBase64(text: string): Uint8Array {
+  if (Buffer) return new Uint8Array(Buffer.from(text, "base64")); // a Buffer may share its memory
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);

@@ -13,7 +13,9 @@ const MIN_PROBE_TIME_MS = 1000;
 /** A request to one node. */
 export interface Attempt {
   readonly node: Node;
-  readonly controller: AbortController;
+  /** Ends the exchange that is under way. */
+  cancel?: () => void;
+  /** It has a result, or was canceled. */
   done: boolean;
   /** It was silent for SILENCE_LIMIT_MS. */
   late: boolean;
@@ -62,7 +64,7 @@ export class Failover {
   private startNext(): boolean {
     const node = this.untried.shift();
     if (!node || performance.now() >= this.until || isTooOldToResend(this.request)) return false;
-    const attempt = { node, controller: new AbortController(), done: false, late: false, heard: performance.now() };
+    const attempt = { node, done: false, late: false, heard: performance.now() };
     this.lastHedge = attempt.heard;
     this.attempts.push(attempt);
     this.resetTimer();
@@ -136,7 +138,7 @@ export class Failover {
     this.stopListening?.();
     for (const attempt of this.running()) {
       attempt.done = true;
-      attempt.controller.abort();
+      attempt.cancel?.();
       const probeMs = Math.max(attempt.heard + SILENCE_LIMIT_MS - performance.now(), MIN_PROBE_TIME_MS);
       if (!attempt.late) void this.transport.probe(attempt.node, probeMs);
       this.failures.push(networkError(this.request, attempt.node.url, new Error("timed out")));

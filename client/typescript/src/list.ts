@@ -38,20 +38,16 @@ interface WirePage<Element> {
 
 type WireListed = WireEntry & { key: WireKey };
 
-export async function* listKeys(transport: Transport, listing: Listing): AsyncGenerator<string, void> {
-  for await (const { body } of pages<WireKey>(transport, listing, KEYS_PER_PAGE)) {
-    for (const key of body.keys) yield decodeKey(key);
-  }
+export async function* keyPages(transport: Transport, listing: Listing): AsyncGenerator<string[], void> {
+  for await (const { body } of pages<WireKey>(transport, listing, KEYS_PER_PAGE)) yield body.keys.map(decodeKey);
 }
 
-export async function* listEntries<T>(transport: Transport, listing: Listing): AsyncGenerator<Entry<T>, void> {
-  for await (const page of pages<WireListed>(transport, withValues(listing), ENTRIES_PER_PAGE)) {
-    for (const entry of entriesOf<T>(listing, page)) yield entry;
-  }
+export async function* entryPages<T>(transport: Transport, listing: Listing): AsyncGenerator<Entry<T>[], void> {
+  for await (const page of pages<WireListed>(transport, withValues(listing), ENTRIES_PER_PAGE)) yield entriesOf<T>(listing, page);
 }
 
 export async function listPage<T>(transport: Transport, listing: Listing): Promise<Page<T>> {
-  const page = await readPage<WireListed>(transport, withValues(listing), listing.limit ?? DEFAULT_PAGE_SIZE, listing.cursor);
+  const page = await pageReader<WireListed>(transport, withValues(listing))(listing.limit ?? DEFAULT_PAGE_SIZE, listing.cursor);
   const { cursor, examined } = page.body;
   return { entries: entriesOf<T>(listing, page), cursor, ...(examined !== undefined && { examined }) };
 }
@@ -84,9 +80,10 @@ function entriesOf<T>(listing: Listing, { body, source }: Reply<WirePage<WireLis
 async function* pages<Element>(transport: Transport, listing: Listing, size: number): AsyncGenerator<Reply<WirePage<Element>>> {
   const { limit = Infinity } = listing;
   if (limit < 0 || Math.floor(limit) !== limit) throw invalidArgument(`limit is ${limit}: use a whole number of keys`);
+  const readPage = pageReader<Element>(transport, listing);
   let cursor: string | undefined;
   for (let left = limit; left > 0; ) {
-    const page: Reply<WirePage<Element>> = await readPage(transport, listing, Math.min(left, size), cursor);
+    const page: Reply<WirePage<Element>> = await readPage(Math.min(left, size), cursor);
     yield page;
     cursor = page.body.cursor;
     if (!cursor) return;
@@ -94,10 +91,14 @@ async function* pages<Element>(transport: Transport, listing: Listing, size: num
   }
 }
 
-function readPage<Element>(transport: Transport, listing: Listing, size: number, cursor?: string): Promise<Reply<WirePage<Element>>> {
-  const position = cursor ? parameter("cursor", cursor) : "";
-  const target = `/v1/kv/${checkBucket(listing.bucket)}?${parameter("limit", size)}${listing.query}${queryOf(listing)}${position}`;
-  return transport.send({ method: "GET", target, readOnly: true }, transport.newCall(listing.signal));
+/** Encodes the options once, so that all pages have the same filter even if the caller changes its object. */
+function pageReader<Element>(transport: Transport, listing: Listing): (size: number, cursor?: string) => Promise<Reply<WirePage<Element>>> {
+  const path = `/v1/kv/${checkBucket(listing.bucket)}?`;
+  const query = listing.query + queryOf(listing);
+  return (size, cursor) => {
+    const target = path + parameter("limit", size) + query + (cursor ? parameter("cursor", cursor) : "");
+    return transport.send({ method: "GET", target, readOnly: true }, transport.newCall(listing.signal));
+  };
 }
 
 export function rangeQuery(options: CountOptions & { reverse?: boolean }): string {

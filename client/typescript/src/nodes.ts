@@ -1,4 +1,5 @@
 import { invalidArgument } from "./errors.js";
+import type { ResponseHeaders } from "./http.js";
 import { SILENCE_LIMIT_MS } from "./retry.js";
 
 /** For how long a node that did not answer ranks behind all others. */
@@ -34,7 +35,7 @@ export class Node {
   }
 
   /** Corrects clockOffset if it contradicts a response that has just arrived. */
-  observeClock(headers: Headers, sent: number): void {
+  observeClock(headers: ResponseHeaders, sent: number): void {
     const date = Date.parse(headers.get("date") ?? "");
     if (Number.isNaN(date)) return;
     // The date was taken between then and now, and is rounded down to a second.

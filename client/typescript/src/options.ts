@@ -26,7 +26,7 @@ export interface Config {
   password?: string;
   /** Allows sending the password to other machines without TLS, for example within a VPN. */
   plainHttp?: boolean;
-  /** Replaces the global fetch, for example to add tracing. It must not retry. */
+  /** Sends the requests, for example to add tracing. It must not retry. The default is node:http in Node.js, and else the global fetch. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
 }
 
@@ -250,6 +250,9 @@ export function queryOf(options: UpdateOptions & ListOptions & FieldOptions): st
   if ("where" in options) query += `&where=${escapeKey(encodeValue(options.where, JSON_TYPE, writeNumber).body)}`;
   if (options.fields !== undefined) {
     if (!Array.isArray(options.fields)) throw invalidArgument('"fields" must be an array of paths, as in ["name", "address.city"]');
+    // The node would take a path with a comma for two.
+    const invalid = options.fields.findIndex((path) => typeof path !== "string" || path.includes(","));
+    if (invalid >= 0) throw invalidArgument(`"fields" has ${options.fields[invalid]}: list each path as a string, and write a comma in a name as in ."a\\u002cb"`);
     query += `&fields=${escapeKey(options.fields.join(","))}`;
   }
   return query;

@@ -1,6 +1,7 @@
 // A request, and what its failures say about its outcome. See docs/design/clients.md.
 
 import { errorOf, NotAppliedError, OutcomeUnknownError, type Problem, type RondoError } from "./errors.js";
+import type { HttpResponse, ResponseHeaders } from "./http.js";
 
 /** Everything but Node.js is treated like a browser, about whose fetch the least can be assumed. */
 export const IS_NODE = typeof navigator === "undefined" ? "process" in globalThis : /^Node\.js/.test(navigator.userAgent);
@@ -77,8 +78,8 @@ export function markUncertain(error: RondoError, conditions: Request["conditions
  * If a reused connection breaks, a browser silently sends the request again, whatever its method. Only
  * the copy that has redeemed the write's ticket is certainly the only one that can be applied.
  */
-export function mayBeSecondCopy(headers: Headers): boolean {
-  return !IS_NODE && !headers.has("rondo-ticket");
+export function mayBeSecondCopy(headers: ResponseHeaders): boolean {
+  return !IS_NODE && headers.get("rondo-ticket") === null;
 }
 
 /** The refusal of what may be a second copy counts only if the first would have got it too. */
@@ -92,7 +93,8 @@ export function allowForResend(request: Request, error: RondoError): RondoError 
 }
 
 /** Parses a problem document. Anything else comes from a proxy. */
-export function parseProblem(url: string, response: Response, text: string): Problem {
+export function parseProblem(url: string, response: HttpResponse): Problem {
+  const { text } = response;
   const status = response.status || 300; // browsers hide the status of a redirect
   try {
     const problem = JSON.parse(text);
@@ -105,7 +107,7 @@ export function parseProblem(url: string, response: Response, text: string): Pro
   return { status, code: "", detail: `response from ${url}: ${reason || response.statusText}` };
 }
 
-export function responseError(request: Request, problem: Problem, headers: Headers): RondoError {
+export function responseError(request: Request, problem: Problem, headers: ResponseHeaders): RondoError {
   const circumstances = {
     date: Date.parse(headers.get("date") ?? ""),
     retryAfterMs: Math.min(Number(headers.get("retry-after")) || 0, 3600) * 1000,

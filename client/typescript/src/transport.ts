@@ -1,11 +1,12 @@
 import { toBase64 } from "./encoding.js";
 import { Source } from "./entry.js";
-import { aborted, asResult, errorOf, invalidArgument, RondoError } from "./errors.js";
+import { aborted, asResult, errorOf, invalidArgument, notSent, RondoError } from "./errors.js";
 import { type Attempt, Failover } from "./failover.js";
-import { fetchTrusting } from "./https.js";
+import { type Exchange, exchangeWithFetch, isSuccess, type ResponseHeaders } from "./http.js";
 import { Senders } from "./idempotency.js";
 import { type Call, DEFAULT_TIMEOUT_MS, Limiter, type Slot } from "./limiter.js";
 import type { Streak } from "./lock.js";
+import { exchangeWithNode, HAS_NODE_HTTP } from "./node-http.js";
 import { Node, Rotation } from "./nodes.js";
 import { checkOptions, type Config, SUPPORTED } from "./options.js";
 import { IS_NODE, isDeadlineRefusal, isOverloadRefusal, networkError, parseProblem, type Request, responseError } from "./request.js";
@@ -25,13 +26,11 @@ export const DEADLINE_MARGIN_MS = 2000;
 /** Keeps a client from adding a flood of TLS handshakes to an outage. */
 const MIN_RECONNECT_INTERVAL_MS = 1000;
 
-const utf8 = new TextDecoder();
-
 /** A successful response. That includes "key not found" and "not modified". */
 export interface Reply<Body = unknown> {
   node: Node;
   status: number;
-  headers: Headers;
+  headers: ResponseHeaders;
   /** The parsed JSON, or the reader of a stream. */
   body: Body;
   source: Source;
@@ -54,7 +53,7 @@ export class Transport {
   /** The locks that were just released, by target. */
   readonly streaks = new Map<string, Streak>();
   readonly #hasDefaultLimit: boolean;
-  readonly #fetch: Config["fetch"];
+  readonly #http: Exchange;
   readonly #authorization: string | undefined;
   #inFlight = 0;
   #connectionsToClose = 0;
@@ -77,7 +76,8 @@ export class Transport {
     if (ca !== undefined && this.rotation.nodes.some((node) => node.url.startsWith("http:"))) {
       throw invalidArgument("ca is set, but an address is not encrypted: use https://");
     }
-    this.#fetch = ca === undefined ? config.fetch : fetchTrusting(ca);
+    const usesFetch = ca === undefined && (config.fetch || !HAS_NODE_HTTP);
+    this.#http = usesFetch ? exchangeWithFetch(config.fetch) : exchangeWithNode(ca);
     this.#authorization = authorizationOf(config);
     const exposed = this.rotation.nodes.find((node) => node.exposed);
     if (exposed && this.#authorization && !config.plainHttp) {
@@ -129,10 +129,11 @@ export class Transport {
     // stays the same, and needs no further preflight.
     const reply = await this.#exchange({ method: "GET", target: "/v1/ticket?", readOnly: true }, attempt, Infinity);
     if (reply instanceof RondoError) {
-      if (reply.code === "not_found") return this.#exchange(request, attempt, until); // a node that awaits its upgrade
+      if (reply.code === "not_found" && !attempt.done) return this.#exchange(request, attempt, until); // a node that awaits its upgrade
       const code = reply.status === 0 ? "unreachable" : reply.code;
       return errorOf({ ...reply.problem, code, outcome: "not_applied" }, reply.circumstances);
     }
+    if (attempt.done) return notSent();
     const { ticket } = reply.body as { ticket: string };
     return this.#exchange({ ...request, headers: { ...request.headers, "Rondo-Ticket": ticket } }, attempt, until);
   }
@@ -142,18 +143,16 @@ export class Transport {
     this.#inFlight++;
     try {
       const sent = Date.now();
-      const response = await (this.#fetch ?? fetch)(this.#url(request, node, until), this.#init(request, attempt));
-      const { status, headers } = response;
+      const { method, body, stream } = request;
+      const response = await this.#http({ method, target: this.#target(request, node, until), headers: this.#headers(request), body, stream }, attempt);
+      const { status, headers, text, reader } = response;
       node.observeClock(headers, sent);
-      if (response.ok && request.stream && response.body) {
-        return { node, status, headers, body: response.body.getReader(), source: new Source("") };
-      }
+      if (reader) return { node, status, headers, body: reader, source: new Source("") };
       if (headers.get("connection") === "close") this.rotation.demote(node); // it is draining
 
-      const text = await readText(response, attempt);
       const source = new Source(text);
-      if (response.ok) return { node, status, headers, body: JSON.parse(text), source };
-      const problem = parseProblem(node.url, response, text);
+      if (isSuccess(status)) return { node, status, headers, body: JSON.parse(text), source };
+      const problem = parseProblem(node.url, response);
       const isUnchanged = status === 304 && request.waitMs !== undefined;
       if (problem.code === "key_not_found" || isUnchanged) return { node, status, headers, body: problem, source };
       return responseError(request, problem, headers);
@@ -164,8 +163,8 @@ export class Transport {
     }
   }
 
-  #url(request: Request, node: Node, until: number): string {
-    let url = node.url + request.target;
+  #target(request: Request, node: Node, until: number): string {
+    let url = request.target;
     const timeoutMs = this.#nodeTimeout(until - performance.now() - (request.waitMs ?? 0));
     if (timeoutMs !== undefined && !request.stream) url += `&timeout=${Math.ceil(timeoutMs)}ms`;
     if (request.waitMs !== undefined) url += `&wait=${Math.ceil(request.waitMs)}ms`;
@@ -184,7 +183,7 @@ export class Transport {
     return Math.min(Math.max(timeoutMs, 1), MAX_NODE_TIMEOUT_MS);
   }
 
-  #init(request: Request, attempt: Attempt): RequestInit {
+  #headers(request: Request): Record<string, string> {
     const headers = { ...request.headers };
     if (IS_NODE) headers["User-Agent"] = `rondo-typescript/${VERSION}`;
     if (this.#authorization) headers["Authorization"] = this.#authorization;
@@ -193,11 +192,7 @@ export class Transport {
       this.#connectionsToClose--;
       headers["Connection"] = "close";
     }
-    const body = request.body as BodyInit | undefined;
-    const init = { method: request.method, headers, body, signal: attempt.controller.signal, redirect: "manual" } as const;
-    // Frameworks such as Next.js must not cache a read. A browser must neither queue a request behind
-    // another for the same URL, nor show its login dialog.
-    return IS_NODE ? { ...init, cache: "no-store" } : { ...init, cache: "no-store", credentials: "omit" };
+    return headers;
   }
 
   /**
@@ -207,13 +202,16 @@ export class Transport {
   async probe(node: Node, limitMs: number): Promise<void> {
     if (node.isProbed) return;
     node.isProbed = true;
-    const attempt = { node, controller: new AbortController(), done: false, late: false, heard: 0 };
-    const timer = startTimer(() => attempt.controller.abort(), limitMs);
+    const attempt: Attempt = { node, done: false, late: false, heard: 0 };
+    const timer = startTimer(() => {
+      attempt.done = true;
+      attempt.cancel?.();
+    }, limitMs);
     await this.#exchange({ method: "GET", target: "/livez?", readOnly: true }, attempt, performance.now() + limitMs);
     clearTimeout(timer);
     node.isProbed = false;
     // The next request finds any other failure without delay.
-    if (attempt.controller.signal.aborted) this.leaveUnresponsive(node);
+    if (attempt.done) this.leaveUnresponsive(node);
   }
 
   leaveUnresponsive(node: Node): void {
@@ -223,7 +221,7 @@ export class Transport {
 
   /**
    * Leaves a failing node behind a load balancer, which may choose another only for a new connection.
-   * fetch cannot close idle connections, so the next requests close theirs. Browsers do not allow that.
+   * The next requests close their connections, which works with any fetch too. Browsers do not allow that.
    */
   reconnect(failing: Node): void {
     const now = performance.now();
@@ -245,18 +243,4 @@ function authorizationOf({ user, password }: Config): string | undefined {
   }
   if (!user || user.includes(":")) throw invalidArgument(`user "${user}": a name is not empty, and has no colon`);
   return `Basic ${toBase64(new TextEncoder().encode(`${user}:${password}`))}`;
-}
-
-/** Is response.text(), but notes in the attempt whenever bytes arrive. */
-async function readText(response: Response, attempt: Attempt): Promise<string> {
-  if (!response.body) return "";
-  const reader = response.body.getReader();
-  const chunks: Uint8Array[] = [];
-  for (let read = await reader.read(); !read.done; read = await reader.read()) {
-    attempt.heard = performance.now();
-    chunks.push(read.value);
-  }
-  if (chunks.length === 1) return utf8.decode(chunks[0]);
-  const decoder = new TextDecoder(); // a character can span two chunks
-  return chunks.map((chunk) => decoder.decode(chunk, { stream: true })).join("");
 }

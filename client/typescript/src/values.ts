@@ -47,7 +47,8 @@ export function encodeValue(value: unknown, contentType?: string, rewrite?: Numb
 
 function stringify(value: unknown, rewrite: NumberWriter | undefined): string {
   try {
-    return toJson(value, rewrite, "");
+    const isOrdinary = check(value, rewrite !== undefined);
+    return isOrdinary && !rewrite ? JSON.stringify(value) : toJson(value, rewrite, "");
   } catch (error) {
     const reason = error instanceof RangeError ? "it is circular, or too large" : (error as Error).message;
     throw invalidArgument(`cannot write the value as JSON: ${reason}`);
@@ -55,15 +56,14 @@ function stringify(value: unknown, rewrite: NumberWriter | undefined): string {
 }
 
 /**
- * Is JSON.stringify, but refuses what that would change. It turns a Date into a string, a Set into {}, and
- * NaN into null, which in a patch removes the field.
+ * Refuses what JSON would change: it turns a Date into a string, a Set into {}, and NaN into null, which in
+ * a patch removes the field. Reports whether JSON.stringify writes the value correctly.
  */
-function toJson(value: unknown, rewrite: NumberWriter | undefined, path: string): string {
-  if (value === null || typeof value === "string" || typeof value === "boolean") return JSON.stringify(value);
-  if (typeof value === "number") return (rewrite ?? writeNumber)(value, path);
-  if (value instanceof StoredNumber) return value.text;
-  if (rewrite && typeof value === "bigint") return String(value);
-  if (rewrite && value instanceof Number) return rewrite(Number(value), path); // from structuredClone
+function check(value: unknown, isRewrite: boolean): boolean {
+  if (value === null || typeof value === "string" || typeof value === "boolean") return true;
+  if (typeof value === "number") return Number.isFinite(value) && !Object.is(value, -0); // see writeNumber
+  if (value instanceof StoredNumber) return false;
+  if (isRewrite && (typeof value === "bigint" || value instanceof Number)) return false;
   if (value === undefined) throw new TypeError("it contains undefined: leave the field out, or use null");
   if (typeof value !== "object") throw new TypeError(`it contains a ${typeof value}: convert it to a string`);
   if (ArrayBuffer.isView(value)) throw new TypeError("it contains binary data: write a Uint8Array alone, or use base64");
@@ -75,10 +75,21 @@ function toJson(value: unknown, rewrite: NumberWriter | undefined, path: string)
   if (Object.getOwnPropertySymbols(value).some((symbol) => Object.prototype.propertyIsEnumerable.call(value, symbol))) {
     throw new TypeError("it has a symbol as the name of a field");
   }
-  if (Array.isArray(value)) {
-    if (Object.keys(value).length !== value.length) throw new TypeError("it contains an array with gaps or with named fields");
-    return `[${Array.from(value, (element, i) => toJson(element, rewrite, rewrite ? `${path}[${i}]` : "")).join(",")}]`;
-  }
+  const names = Object.keys(value);
+  if (Array.isArray(value) && names.length !== value.length) throw new TypeError("it contains an array with gaps or with named fields");
+  const fields: unknown[] = Array.isArray(value) ? value : names.map((name) => (value as Record<string, unknown>)[name]);
+  let isOrdinary = !("toJSON" in value);
+  for (const field of fields) isOrdinary = check(field, isRewrite) && isOrdinary;
+  return isOrdinary;
+}
+
+/** Is JSON.stringify for a value that has passed `check`, but keeps the digits of its numbers. */
+function toJson(value: unknown, rewrite: NumberWriter | undefined, path: string): string {
+  if (value instanceof StoredNumber) return value.text;
+  if (typeof value === "number" || value instanceof Number) return (rewrite ?? writeNumber)(Number(value), path); // structuredClone makes a Number
+  if (typeof value === "bigint") return String(value);
+  if (typeof value !== "object" || value === null) return JSON.stringify(value);
+  if (Array.isArray(value)) return `[${value.map((element, i) => toJson(element, rewrite, rewrite ? `${path}[${i}]` : "")).join(",")}]`;
   const fields = Object.entries(value).map(([name, field]) => {
     const quoted = JSON.stringify(name);
     return `${quoted}:${toJson(field, rewrite, rewrite ? `${path}.${quoted}` : "")}`;

@@ -1,7 +1,7 @@
 import { checkBucket, escapeKey, prefixQuery } from "./encoding.js";
 import { decodeKey, Entry, type Key, NO_CONTEXT, Source, type WireEntry, type WireKey } from "./entry.js";
 import { asResult, errorOf, InvalidArgumentError, type Problem, RondoError } from "./errors.js";
-import { listEntries } from "./list.js";
+import { entryPages } from "./list.js";
 import { queryOf, type WatchOptions } from "./options.js";
 import { networkError } from "./request.js";
 import { waitToRetry } from "./retry.js";
@@ -38,8 +38,8 @@ interface WireEvent extends WireEntry {
 
 /** One run of Client.watch or Client.changes. */
 export class Watcher<T> {
-  /** The state that was yielded last for each existing key, by its escaped form. */
-  readonly #known = new Map<string, { key: Key; state: string }>();
+  /** The state that was yielded last for each existing key. */
+  readonly #known = new Map<string, string>();
   #listingOptions: Pick<WatchOptions, "r"> = {};
   /** "" means that all keys must be read. */
   #resumeToken = "";
@@ -58,22 +58,26 @@ export class Watcher<T> {
   /** Yields the keys whose state differs from the one that was yielded last. */
   async *run(): AsyncGenerator<Entry<T>, void> {
     let { onReady } = this.options;
-    let unlisted = new Map<string, { key: Key }>();
-    for await (const item of this.#follow()) {
-      if (item instanceof Entry) {
-        unlisted.delete(escapeKey(item.key));
-        if (this.#recordChange(item)) yield item;
-      } else if ("resetReason" in item) {
-        unlisted = new Map(this.#known);
-      } else {
-        for (const [id, { key }] of unlisted) {
-          this.#known.delete(id);
-          yield new Entry<T>(this.bucket, key, { context: NO_CONTEXT }, new Source(""));
-          if (this.options.signal?.aborted) return;
+    let unlisted = new Set<string>();
+    const { signal } = this.options;
+    for await (const items of this.#follow()) {
+      for (const item of items) {
+        if (signal?.aborted) return;
+        if (item instanceof Entry) {
+          unlisted.delete(item.key);
+          if (this.#recordChange(item)) yield item;
+        } else if ("resetReason" in item) {
+          unlisted = new Set(this.#known.keys());
+        } else {
+          for (const key of unlisted) {
+            this.#known.delete(key);
+            unlisted.delete(key);
+            yield new Entry<T>(this.bucket, key, { context: NO_CONTEXT }, new Source(""));
+            if (signal?.aborted) return;
+          }
+          if (onReady) await onReady(); // here, no retry loop catches its errors
+          onReady = undefined;
         }
-        unlisted.clear();
-        await onReady?.(); // here, no retry loop catches its errors
-        onReady = undefined;
       }
     }
   }
@@ -89,24 +93,27 @@ export class Watcher<T> {
       size = 0;
       return { changes: changes.splice(0), token, more };
     };
-    for await (const item of this.#follow()) {
-      if (item instanceof Entry) {
-        if (changes.length >= MAX_PAGE_CHANGES || size >= MAX_PAGE_BYTES) yield takePage(true);
-        changes.push(item);
-        for (const version of item.versions) size += version.data.length;
-      } else if ("resetReason" in item) {
-        token = ""; // after a crash, the old one must not resume a discarded copy
-        yield { ...takePage(true), changes: [] };
-        await onReset(item.resetReason);
-      } else {
-        token = item.token;
-        yield takePage(item.more);
+    for await (const items of this.#follow()) {
+      for (const item of items) {
+        if (this.options.signal?.aborted) return;
+        if (item instanceof Entry) {
+          if (changes.length >= MAX_PAGE_CHANGES || size >= MAX_PAGE_BYTES) yield takePage(true);
+          changes.push(item);
+          for (const version of item.versions) size += version.data.length;
+        } else if ("resetReason" in item) {
+          token = ""; // after a crash, the old one must not resume a discarded copy
+          yield { ...takePage(true), changes: [] };
+          await onReset(item.resetReason);
+        } else {
+          token = item.token;
+          yield takePage(item.more);
+        }
       }
     }
   }
 
   /** Passes temporary errors to onError. Here, no retry loop catches what that throws. */
-  async *#follow(): AsyncGenerator<Item<T>, void> {
+  async *#follow(): AsyncGenerator<Item<T>[], void> {
     for await (const item of this.#reconnect()) {
       if (item instanceof RondoError) await this.options.onError?.(item);
       else yield item;
@@ -114,7 +121,7 @@ export class Watcher<T> {
   }
 
   /** Opens one stream after another, and yields their items and temporary errors. */
-  async *#reconnect(): AsyncGenerator<Item<T> | RondoError, void> {
+  async *#reconnect(): AsyncGenerator<Item<T>[] | RondoError, void> {
     const { signal } = this.options;
     for (let failures = 0; ; failures++) {
       let error: RondoError | undefined;
@@ -143,8 +150,8 @@ export class Watcher<T> {
     }
   }
 
-  /** Opens one stream, and yields its keys until it ends. */
-  async *#stream(): AsyncGenerator<Item<T> | RondoError> {
+  /** Opens one stream, and yields the items that arrive together, because each step of a generator is costly. */
+  async *#stream(): AsyncGenerator<Item<T>[] | RondoError> {
     this.#phase = "connecting";
     const { signal } = this.options;
     const query = `since=${escapeKey(this.#resumeToken)}${prefixQuery(this.prefix)}${queryOf(this.options)}`;
@@ -157,29 +164,35 @@ export class Watcher<T> {
       return networkError(request, node.url, cause);
     };
 
-    for await (const [event, source] of readEvents(body, signal, onBreak)) {
-      if (event.reset) {
-        this.#phase = "listing";
-        this.#resumeToken = "";
-        yield { resetReason: event.reason ?? "" };
-        yield* listEntries<T>(this.transport, { ...this.options, ...this.#listingOptions, bucket: this.bucket, query: prefixQuery(this.prefix) });
-        this.#listingRejected = false;
+    for await (const events of readEvents(body, signal, onBreak)) {
+      const items: Item<T>[] = [];
+      for (const [event, source] of events) {
+        if (event.reset) {
+          this.#phase = "listing";
+          this.#resumeToken = "";
+          yield [...items.splice(0), { resetReason: event.reason ?? "" }];
+          yield* entryPages<T>(this.transport, { ...this.options, ...this.#listingOptions, bucket: this.bucket, query: prefixQuery(this.prefix) });
+          this.#listingRejected = false;
+        }
+        this.#phase = "following";
+        this.#resumeToken = event.resume_token ?? this.#resumeToken;
+        if (event.key) items.push(new Entry<T>(this.bucket, decodeKey(event.key), event, source));
+        if (event.reset || event.resume_token) items.push({ token: this.#resumeToken, more: event.more ?? false });
+        if (event.error) {
+          yield items.splice(0);
+          yield errorOf(event.error); // the stream is blocked, and keeps trying
+        }
       }
-      this.#phase = "following";
-      this.#resumeToken = event.resume_token ?? this.#resumeToken;
-      if (event.key) yield new Entry<T>(this.bucket, decodeKey(event.key), event, source);
-      if (event.reset || event.resume_token) yield { token: this.#resumeToken, more: event.more ?? false };
-      if (event.error) yield errorOf(event.error); // the stream is blocked, and keeps trying
+      yield items;
     }
   }
 
   /** Returns false if the same state was yielded last. */
   #recordChange(entry: Entry<T>): boolean {
-    const id = escapeKey(entry.key);
-    if (!entry.exists) return this.#known.delete(id);
+    if (!entry.exists) return this.#known.delete(entry.key);
     const state = `${entry.versions.length} ${entry.context}`; // some versions may have expired
-    if (this.#known.get(id)?.state === state) return false;
-    this.#known.set(id, { key: entry.key, state });
+    if (this.#known.get(entry.key) === state) return false;
+    this.#known.set(entry.key, state);
     return true;
   }
 }
@@ -189,9 +202,11 @@ async function* readEvents(
   reader: Reader,
   signal: AbortSignal | undefined,
   onBreak: (cause: unknown) => RondoError,
-): AsyncGenerator<[WireEvent, Source]> {
+): AsyncGenerator<[WireEvent, Source][]> {
   try {
-    for await (const line of readLines(reader, signal, () => IDLE_TIMEOUT_MS)) yield [JSON.parse(line), new Source(line)];
+    for await (const lines of readLines(reader, signal, () => IDLE_TIMEOUT_MS)) {
+      yield lines.map((line) => [JSON.parse(line), new Source(line)]);
+    }
   } catch (error) {
     throw onBreak(error);
   }

@@ -71,6 +71,24 @@ function stream(chunks, { close }) {
   return () => new Response(new ReadableStream({ start }));
 }
 
+virtual("all pages have the filter with which the listing began", async () => {
+  const { db, requests } = scripted([json({ keys: ["a"], cursor: "c" }), json({ keys: [], cursor: "d" }), json({ keys: ["b"] })]);
+  const where = { n: 1 };
+  const keys = [];
+  for await (const key of db.list("b", "", { where })) where.n = keys.push(key) + 1;
+  assert.deepEqual(keys, ["a", "b"]);
+  assert.deepEqual(requests.map(({ url }) => url.searchParams.get("where")), Array(3).fill('{"n":1}'));
+});
+
+virtual("fields are paths without commas, and a session refuses them", async () => {
+  const { db } = scripted([ok]);
+  for (const fields of ["name", ["name,price"], ["name", undefined]]) await assert.rejects(db.get("b", "k", { fields }), InvalidArgumentError);
+  const options = { fields: ["name"] };
+  await assert.rejects(db.session().get("b", "k", options), InvalidArgumentError);
+  await assert.rejects(db.session().getAll("b", ["k"], options), InvalidArgumentError);
+  await assert.rejects(db.session().batch("b", [{ get: "k" }], options), InvalidArgumentError);
+});
+
 virtual("a transaction is not resent after a suspension", async () => {
   const suspended = () => {
     Date.now.mock.mockImplementation(() => Date.UTC(2027, 1));
