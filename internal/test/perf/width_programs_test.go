@@ -98,7 +98,7 @@ type script struct {
 const clientSources = "../../../client/"
 
 func startPython(t *testing.T, node string) *script {
-	clients.NeedModules(t, "httpx")
+	clients.NeedModules(t, "httptools")
 	t.Setenv("PYTHONPATH", clientSources+"python")
 	return startScript(t, clients.Python(), "-B", "testdata/width.py", node)
 }
