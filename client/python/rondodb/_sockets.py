@@ -179,14 +179,15 @@ class AsyncioSocket:
             if not task.done():
                 raise TimeoutError("timed out")
             self._transport = task.result()[0]
-            if events.is_closed:
+            # TLS loses its socket one turn of the event loop before it reports that.
+            sock = None if events.is_closed else self._transport.get_extra_info("socket")
+            if sock is None:
                 raise ConnectionResetError("the connection was closed")
         except BaseException:
             task.cancel()
             self.close()
             raise
-        sock = self._transport.get_extra_info("socket")
-        self._descriptor: int = sock.fileno()
+        self._socket = sock
         _tune(sock)
 
     async def send(self, data: memoryview, timeout: float) -> int:
@@ -215,7 +216,8 @@ class AsyncioSocket:
         if events.is_closed or events.received or self._transport.is_closing():
             return False
         # The event loop may not have run since the node closed the connection.
-        return not _is_readable(self._descriptor)
+        descriptor = self._socket.fileno()
+        return descriptor >= 0 and not _is_readable(descriptor)
 
     def interrupt(self) -> None:
         self.close()
