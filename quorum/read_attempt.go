@@ -286,7 +286,7 @@ func (a *readAttempt) sendNextRequests(ctx context.Context) {
 	check := func() quorumProgress { return a.sendFollowUpRequests(ctx) }
 	a.sendReplacements(check, func(i int) { a.askSpareReplica(ctx, i) })
 	if a.missingIncluded() != 0 {
-		a.fetchUnknownObjects(ctx)
+		a.requestMissingObjects(ctx)
 	}
 }
 
@@ -350,7 +350,7 @@ func (a *readAttempt) awaitOneMoreObject(ctx context.Context) bool {
 	send := func(i int) { a.askSpareReplica(ctx, i) }
 	before := a.tally.ObjectKnown
 	for a.tally.ObjectKnown == before {
-		a.fetchUnknownObjects(ctx)
+		a.requestMissingObjects(ctx)
 		if a.tally.InFlight() == 0 || a.awaitReplyOrHedge(ctx, a.progress(), send, a.recordReply) != nil {
 			return false
 		}

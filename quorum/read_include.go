@@ -37,6 +37,15 @@ func (a *readAttempt) missingIncluded() tally.Set {
 	return a.included & a.ranking.usableSet &^ (a.tally.ObjectKnown | a.tally.Failed)
 }
 
+// requestMissingObjects is fetchUnknownObjects, but first repeats the requests to the replicas of ReadOptions.Include
+// whose responses discardIfStale has discarded.
+func (a *readAttempt) requestMissingObjects(ctx context.Context) {
+	for i := range (a.missingIncluded() &^ a.tally.Asked).All() {
+		a.askSpareReplica(ctx, i)
+	}
+	a.fetchUnknownObjects(ctx)
+}
+
 // awaitIncluded waits for the replicas of ReadOptions.Include, for up to half of the remaining time.
 func (a *readAttempt) awaitIncluded(ctx context.Context) {
 	ctx, cancel := withHalfDeadline(ctx)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/admission"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -50,6 +51,35 @@ func TestReadIncludesANodeOrSaysThatItHasNot(t *testing.T) {
 						}
 						require.Empty(t, read.Result.Omitted)
 						require.Equal(t, 1, read.Result.Object.CountValues())
+					}
+				})
+			})
+		}
+	}
+}
+
+// A read that needs one replica, such as that of a local watch in a small region, discards the first response of such a node.
+func TestReadIncludesANodeThatIsCatchingUp(t *testing.T) {
+	for _, keys := range []int{1, 5, 100} {
+		for _, through := range []int{1, 3} {
+			t.Run(fmt.Sprint(keys, " through node ", through), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newCluster(t, 3)
+					defer c.close()
+					c.node(3).coordinator.Close()
+					c.node(3).start(Config{Freshness: func(ring.ReplicaGroup) message.Freshness { return message.Restarted }})
+					reads := make([]Read, keys)
+					for i := range reads {
+						storeOrder(t, fmt.Sprint(i), paddedOrder(vclock.Object{}, ""), c.node(3))
+						reads[i] = Read{Key: ring.NewKey("orders", fmt.Sprint(i)), Options: ReadOptions{R: 1, Include: c.ids[2:]}}
+					}
+
+					require.NoError(t, c.node(through).serving().Batch(t.Context(), reads, nil, nil))
+					for _, read := range reads {
+						require.NoError(t, read.Err)
+						require.Empty(t, read.Result.Omitted)
+						require.Equal(t, 1, read.Result.Object.CountValues())
+						require.Equal(t, keys > maxSingleReads, read.batched)
 					}
 				})
 			})
