@@ -48,6 +48,7 @@ func writeChart(path string, r results) error {
 	p.Title.TextStyle.Font = sans(13)
 	p.Title.Padding = chartMargin
 	p.Legend.TextStyle.Font = sans(11)
+	p.Legend.Padding = 4
 	p.X.Tick.Label.Font = sans(10)
 	p.Y.Tick.Label.Font = sans(11)
 
@@ -96,6 +97,11 @@ func writeChart(path string, r results) error {
 	}
 	p.NominalY(titles...)
 	p.X.Max = math.Ceil(p.X.Max)
+	var ticks plot.ConstantTicks
+	for ratio := 0.0; ratio <= p.X.Max; ratio++ {
+		ticks = append(ticks, plot.Tick{Value: ratio, Label: formatCount(ratio)})
+	}
+	p.X.Tick.Marker = ticks
 	return writeSVG(path, p)
 }
 
