@@ -36,8 +36,8 @@ var allParts = []part{
 	{partSmallCache, "both with a fifth of the data in Rondo's cache", (*benchmark).measureSmallCache},
 	{partLarge, "a bulk load of 600,000 records, and the workloads C and A", (*benchmark).measureLarge},
 	{partTail, "the latency of workload A on these records, at half of etcd's rate", (*benchmark).measureTail},
-	{partMemory, "single keys with each node in a container of 512 MiB; needs Docker", (*benchmark).measureMemory},
 	{partDistance, "latency with the nodes 20 ms apart", (*benchmark).measureDistance},
+	{partMemory, "single keys with each node in a container of 512 MiB; needs Docker", (*benchmark).measureMemory},
 }
 
 func partNames() []string {
