@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -119,8 +121,8 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 		return
 	}
 
-	var writes []batchedWrite
-	var updates []storage.Write // parallel to writes
+	writes := make([]batchedWrite, 0, len(plans))
+	updates := make([]storage.Write, 0, len(plans)) // parallel to writes
 	progress := &batchProgress{}
 	user := request.UserOf(ctx)
 	for _, p := range plans {
@@ -152,11 +154,54 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, memor
 		return
 	}
 
+	completeBatch(ctx, writes, putSingly)
+}
+
+// completeBatch waits for the quorums of writes, and clears the slice. The writes share their messages, so they
+// usually succeed together. Only those that need more work, or a sixteenth of the time, get their own goroutines.
+func completeBatch(ctx context.Context, writes []batchedWrite, putSingly func(*Write)) {
+	deadline, _ := ctx.Deadline()
+	usualTime, cancel := context.WithTimeout(ctx, time.Until(deadline)/16)
+	defer cancel()
+
 	var wg sync.WaitGroup
-	for _, w := range writes {
-		wg.Go(func() { w.completeInBatch(ctx, w.item, putSingly) })
+	for i, w := range writes {
+		writes[i] = batchedWrite{} // a finished write has released its memory
+		if f := &w.firstRound; w.awaitPlainSuccess(usualTime, f) {
+			w.object = f.object
+			w.finishInBatch(ctx, roundResult{receipt: f.receipt(w.options.FullReceipt)}, nil, putSingly)
+			continue
+		}
+		wg.Go(func() {
+			ack, e := w.awaitQuorum(ctx, &w.firstRound)
+			w.finishInBatch(ctx, ack, e, putSingly)
+		})
 	}
 	wg.Wait()
+}
+
+// awaitPlainSuccess reports whether a round reaches its quorum before ctx ends, and needs neither a hint nor
+// another round. If not, awaitQuorum continues where it has stopped.
+func (w *write) awaitPlainSuccess(ctx context.Context, f *fanOut) bool {
+	for !f.isDecided() {
+		select {
+		case reply := <-f.replies:
+			if reply.index == wakeUp || reply.err != nil {
+				f.replies <- reply // the channel has room for all of them
+				return false
+			}
+			f.sending.Lock() // waits until send has finished
+			f.recordReply(reply)
+			f.sending.Unlock()
+		case <-ctx.Done():
+			return false
+		}
+	}
+	if f.localErr != nil || f.tally.Verdict() != tally.Won {
+		return false
+	}
+	f.drainReplies()
+	return f.needHint == 0 && f.hadMore == 0 && w.c.config.Clocks.Jumps() == w.clockJumps
 }
 
 // updateInSteps stores and sends the writes of a batch. That takes one step, unless they replace large
@@ -175,7 +220,7 @@ func (c *Coordinator) updateInSteps(ctx context.Context, writes []batchedWrite, 
 			}
 		}
 
-		out := &writeBatcher{c: c, seed: writes[0].key.Token}
+		out := &writeBatcher{c: c, count: count, seed: writes[0].key.Token}
 		for i := range count {
 			out.size += len(updates[i].Object)
 		}
@@ -202,12 +247,11 @@ func (c *Coordinator) countForStep(updates []storage.Write) int {
 	return len(updates)
 }
 
-// completeInBatch waits for the quorum of a batched write, and stores the result in item.
-func (w *write) completeInBatch(ctx context.Context, item *Write, putSingly func(*Write)) {
-	ack, e := w.awaitQuorum(ctx, &w.firstRound)
+// finishInBatch takes the outcome of the first round, and stores the result of the write in its item.
+func (w batchedWrite) finishInBatch(ctx context.Context, ack roundResult, e *request.Error, putSingly func(*Write)) {
 	if e != nil && e.Retry != request.NoRetry || w.lacksMemory(e) { // nothing was written
 		w.release()
-		putSingly(item)
+		putSingly(w.item)
 		return
 	}
 
@@ -216,7 +260,7 @@ func (w *write) completeInBatch(ctx context.Context, item *Write, putSingly func
 		result, e = w.finish(ctx, ack)
 		result.objectBytes = len(w.object) + w.version.EntryBytes
 	}
-	item.setResult(result, e)
+	w.item.setResult(result, e)
 	if !w.abandoned {
 		w.release()
 	}
@@ -281,6 +325,7 @@ func (c *Coordinator) canBatch(p *writePlan) bool {
 // writeBatcher collects the replica writes of a batch, so that each node gets one message.
 type writeBatcher struct {
 	c       *Coordinator
+	count   int    // of all objects
 	size    int    // of all objects, in bytes
 	seed    uint64 // for chooseDistributor, so that a message depends on few distributors
 	batches []*replicaBatch
@@ -293,6 +338,22 @@ type replicaBatch struct {
 	deadline time.Time
 	request  replica.WriteBatchRequest
 	waiters  []batchWaiter // parallel to request.Objects
+	payload  func() []byte // the encoded request; set by flush
+}
+
+// hasSameRequest reports whether two nodes get the same message.
+func (b *replicaBatch) hasSameRequest(other *replicaBatch) bool {
+	return b.request.Sync == other.request.Sync && slices.EqualFunc(b.request.Objects, other.request.Objects, func(x, y message.Object) bool {
+		return x.Key == y.Key && bytes.Equal(x.Data, y.Data)
+	})
+}
+
+func (b *replicaBatch) encode() []byte {
+	size := 16
+	for _, o := range b.request.Objects {
+		size += len(o.Key.Bucket) + len(o.Key.Name) + len(o.Data) + 16
+	}
+	return message.Encode(&b.request, size)
 }
 
 // batchWaiter says where the reply to one write of a replicaBatch goes.
@@ -316,7 +377,14 @@ func (o *writeBatcher) add(f *fanOut, w replicaWrite) error {
 	})
 	if i < 0 {
 		i = len(o.batches)
-		o.batches = append(o.batches, &replicaBatch{to: to, layout: t.layout, deadline: f.deadline, request: replica.WriteBatchRequest{Sync: w.sync}})
+		room := min(o.count, shortPageKeys) // in a large cluster, a node gets only a few of the objects
+		o.batches = append(o.batches, &replicaBatch{
+			to:       to,
+			layout:   t.layout,
+			deadline: f.deadline,
+			request:  replica.WriteBatchRequest{Sync: w.sync, Objects: make([]message.Object, 0, room)},
+			waiters:  make([]batchWaiter, 0, room),
+		})
 	}
 	batch := o.batches[i]
 	batch.request.Objects = append(batch.request.Objects, message.Object{Key: t.key, Data: w.object})
@@ -326,7 +394,12 @@ func (o *writeBatcher) add(f *fanOut, w replicaWrite) error {
 
 // flush sends the collected messages in the background.
 func (o *writeBatcher) flush() {
-	for _, batch := range o.batches {
+	for i, batch := range o.batches {
+		if i > 0 && batch.hasSameRequest(o.batches[i-1]) {
+			batch.payload = o.batches[i-1].payload
+		} else {
+			batch.payload = sync.OnceValue(batch.encode)
+		}
 		o.c.tasks.run(func() { o.c.sendReplicaBatch(batch) })
 	}
 }
@@ -337,10 +410,11 @@ func (c *Coordinator) sendReplicaBatch(batch *replicaBatch) {
 	replicated := c.trackLag(batch.layout, batch.to, start)
 	results, err := c.callWriteBatch(batch)
 
+	took := time.Since(start)
 	var lastErr error
 	for i, waiter := range batch.waiters {
 		reply := writeReply{index: waiter.index, synced: batch.request.Sync}
-		reply.took = time.Since(start)
+		reply.took = took
 		reply.err = err
 		if err == nil {
 			reply.more = results[i].More
@@ -360,12 +434,7 @@ func (c *Coordinator) transmitBatch(batch *replicaBatch) ([]byte, error) {
 	if slices.ContainsFunc(batch.waiters, func(w batchWaiter) bool { return w.delivery != nil }) {
 		return c.callDistributedBatch(ctx, batch)
 	}
-	size := 16
-	for _, o := range batch.request.Objects {
-		size += len(o.Key.Bucket) + len(o.Key.Name) + len(o.Data) + 16
-	}
-	payload := message.Encode(&batch.request, size)
-	return c.callNode(ctx, peer.OpWriteBatch, batch.to, batch.layout.Version(), payload)
+	return c.callNode(ctx, peer.OpWriteBatch, batch.to, batch.layout.Version(), batch.payload())
 }
 
 // callWriteBatch sends one message, and returns one result per object.
