@@ -38,8 +38,9 @@ type Handler interface {
 	// the journal. The handler may keep the slice.
 	WriteAll(from ring.NodeID, writes []message.Write)
 
-	// Call serves all other ops. It may block until ctx ends, and may keep the payload. For
-	// OpReadBatch and OpList, it must reserve the objects that it reads in budget.GrantOf(ctx).
+	// Call serves all other ops. It may block until ctx ends, and may keep the payload, except that
+	// of OpWriteBatch. For OpReadBatch and OpList, it must reserve the objects that it reads in
+	// budget.GrantOf(ctx).
 	Call(ctx context.Context, from ring.NodeID, ringVersion uint64, op Op, payload []byte) ([]byte, error)
 }
 

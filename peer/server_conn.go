@@ -155,7 +155,7 @@ func (c *serverConn) handleFrame(f frame) error {
 	// Small calls reserve no memory: the queues bound their number.
 	j := s.newJob(c, f, deadline)
 	j.memory = c.takeReservation()
-	j.setPayload(f.payload, f.owned, true)
+	j.setPayload(f.payload, f.owned, f.op != OpWriteBatch)
 	c.dispatch(j)
 	return nil
 }
