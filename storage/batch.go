@@ -186,7 +186,7 @@ func (o *Objects) commitSharedBatch(shared *sharedBatch) error {
 	if len(shared.changes) == 0 {
 		return nil
 	}
-	o.changes.addToBatch(&shared.batch, shared.changes...)
+	o.fillBatch(&shared.batch, shared.changes...)
 	if err := o.db.write(&shared.batch); err != nil {
 		return err
 	}
