@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -69,13 +70,25 @@ var raiseMaxProcs = sync.OnceFunc(func() {
 	runtime.GOMAXPROCS(maxProcs(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")))
 })
 
+// hugeHeapBytes is how much of the heap may use huge pages. It covers the memtables, whose searches otherwise miss
+// the TLB at nearly every step. The kernel may keep all of it resident, even where the runtime has freed pages.
+const hugeHeapBytes = 256 << 20
+
+// wantsHugePages reports whether a node can spare hugeHeapBytes, and Go's own switch does not forbid huge pages.
+func wantsHugePages(memory int64, godebug string) bool {
+	return memory >= 8*hugeHeapBytes && !slices.Contains(strings.Split(godebug, ","), "disablethp=1")
+}
+
 // TuneRuntime configures the Go runtime for a node with that many bytes of memory and of object cache.
-// It raises GOMAXPROCS and, unless GOMEMLIMIT is set, keeps adjusting the soft memory limit until stop
-// is called.
+// It raises GOMAXPROCS and, unless GOMEMLIMIT is set, asks for huge pages and keeps adjusting the soft
+// memory limit until stop is called.
 func TuneRuntime(memory, cacheSize int64) (stop func()) {
 	raiseMaxProcs()
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
+	}
+	if wantsHugePages(min(memory, sysmem.Limit()), os.Getenv("GODEBUG")) {
+		preferHugePages(hugeHeapBytes)
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
