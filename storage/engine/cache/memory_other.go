@@ -7,3 +7,5 @@ package cache
 func mapMemory(bytes int) ([]byte, error) { return make([]byte, bytes), nil }
 
 func unmapMemory([]byte) error { return nil }
+
+func mapPages([]byte) {}

@@ -4,3 +4,5 @@ package cache
 
 // avoidHugePages does nothing, because these systems do not fault in huge pages unless asked to.
 func avoidHugePages([]byte) {}
+
+func mapPages([]byte) {}

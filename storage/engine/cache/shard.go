@@ -175,6 +175,7 @@ func (s *shard) set(tag uint32, key, value []byte) {
 		return
 	}
 	s.makeRoom(size)
+	s.mapAhead(size)
 	e := s.entryAt(s.head)
 	e.setHeaderField(offsetTag, int(tag))
 	e.setHeaderField(offsetSize, size)
@@ -184,6 +185,17 @@ func (s *shard) set(tag uint32, key, value []byte) {
 	s.linkAtHead(e)
 	s.entries++
 	s.growSlots()
+}
+
+// mapAhead maps the next pages of the ring together while it fills for the first time, which is cheaper than a fault
+// for each. size is that of the entry to be written. A shard with few entries maps only what they touch.
+func (s *shard) mapAhead(size int) {
+	const step = 64 << 10
+	used := s.head - s.size
+	next := (used + uint64(size)) / step * step
+	if next > used && next < s.size {
+		mapPages(s.ring[next:min(next+step, s.size)])
+	}
 }
 
 // find returns the position of a key's entry, or 0. An entry that is too deep in its chain is never
