@@ -135,12 +135,33 @@ func (r *modelRun) checkFilters(bucket *modelBucket, key string) {
 		r.find(bucket)
 	case 3:
 		r.getFields(bucket, key)
+	default:
+		r.listByValue(bucket, key)
 	}
 }
 
-// addFilter adds a random filter to a listing, and returns those of its keys that match.
-func (r *modelRun) addFilter(bucket *modelBucket, query url.Values, keys []string) []string {
-	filter := randomFilter(r.filters, 2)
+// listByValue lists a key with a filter that describes its value closely, so that an earlier value is unlikely to
+// match. A random filter seldom tells the two apart.
+func (r *modelRun) listByValue(bucket *modelBucket, key string) {
+	r.avoidExpiry(bucket, modelMargin)
+	versions := bucket.key(key, time.Now()).versions
+	if len(versions) == 0 || r.fault != replicaLags {
+		return
+	}
+	filter := map[string]any{}
+	for _, path := range modelPaths {
+		value, exists := lookUpPath(versions[0].object(), path)
+		filter[path] = map[string]any{"$exists": exists}
+		if scalarRank(value) > 0 {
+			filter[path] = value
+		}
+	}
+	query := url.Values{"prefix": {key}}
+	r.checkPage(bucket, query, r.applyFilter(bucket, query, filter, bucket.list(key, time.Now())), false)
+}
+
+// applyFilter adds a filter to a listing, and returns those of its keys that match.
+func (r *modelRun) applyFilter(bucket *modelBucket, query url.Values, filter map[string]any, keys []string) []string {
 	query.Set("where", r.encode(filter))
 	return slices.DeleteFunc(keys, func(key string) bool {
 		return !slices.ContainsFunc(bucket.key(key, time.Now()).versions, func(v modelVersion) bool { return meetsFilter(v.object(), filter) })

@@ -1126,8 +1126,8 @@ func (r *modelRun) checkCount(bucket *modelBucket, query url.Values, want int) {
 // checkPage reads all pages of a listing, each from another node, and compares keys and values. It may
 // count them first, before the listing can repair a replica.
 func (r *modelRun) checkPage(bucket *modelBucket, query url.Values, want []string, ordered bool) {
-	if r.random == r.filters {
-		want = r.addFilter(bucket, query, want)
+	if r.random == r.filters && !query.Has("where") {
+		want = r.applyFilter(bucket, query, randomFilter(r.filters, 2), want)
 	}
 	if r.random.IntN(2) == 0 {
 		r.checkCount(bucket, maps.Clone(query), len(want))
