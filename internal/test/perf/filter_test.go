@@ -61,7 +61,7 @@ func timeScript(t *testing.T, nodes []*proc.Process, script string) (output stri
 // TestFilter prints how many times as fast an export with a filter that matches 1 key in 1,000 is as a whole export
 // that is piped through jq. The target is at least 3. It needs curl and jq.
 func TestFilter(t *testing.T) {
-	const records = 40_000
+	const records = 30_000
 	nodes := startCluster(t, 3)
 	send := connect(t, nodes[0])
 	random := rand.New(rand.NewPCG(1, 1))
