@@ -126,7 +126,11 @@ func (c *cell) measure(t *testing.T, nodes []*proc.Process) {
 	}
 	repeatFor(c.column.measured, warmUp)
 	repeatFor(c.column.bare, warmUp)
-	times := repeatFor(c.column.bare, widthTurn)
+	turn := widthTurn
+	if c.column.usesTables {
+		turn *= 3 // without the client's share, one garbage collection in a node weighs more
+	}
+	times := repeatFor(c.column.bare, turn)
 
 	sides := [2]side{c.column.measured, c.column.bare}
 	for round := range *rounds {
