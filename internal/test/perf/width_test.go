@@ -5,6 +5,7 @@ package perf
 import (
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"regexp"
 	"slices"
@@ -27,7 +28,7 @@ var (
 const (
 	widthPage = "../../../docs/benchmarks/interfaces.md"
 
-	// widthTurn is the CPU time that the bare side of a cell uses at least in each round.
+	// widthTurn is the CPU time that the bare side of a cell uses in each round, unless one job takes more.
 	widthTurn = 15 * time.Millisecond
 )
 
@@ -65,7 +66,7 @@ func TestWidth(t *testing.T) {
 		{name: "CLI", measured: commandSide(rondoCommand), bare: commandSide(plain.curlCommand)},
 		{name: "Go", measured: newGoClient(t, plain.node), bare: plain},
 		{name: "Python", measured: scriptSide{python, "client"}, bare: scriptSide{python, "bare"}},
-		{name: "TypeScript", measured: scriptSide{typeScript, "client"}, bare: scriptSide{typeScript, "bare"}, warmUp: 100 * time.Millisecond},
+		{name: "TypeScript", measured: scriptSide{typeScript, "client"}, bare: scriptSide{typeScript, "bare"}, warmUp: 200 * time.Millisecond},
 		{name: "DynamoDB", measured: dynamoSide{plain}, bare: serversOnly{plain}, usesTables: true},
 	}
 
@@ -113,16 +114,18 @@ func (c *cell) measure(t *testing.T, nodes []*proc.Process) {
 	}
 
 	// repeatFor returns how often a side must do the job to use this much CPU time.
-	repeatFor := func(s side, least time.Duration) (times int) {
-		for times = 1; cost(s, times) < least; times *= 2 {
+	repeatFor := func(s side, least time.Duration) int {
+		for times := 1; ; times *= 2 {
+			if used := cost(s, times); used >= least/2 {
+				return int(math.Ceil(float64(times) * quotient(least, used)))
+			}
 		}
-		return times
 	}
 
 	// The warm-up fills the caches, opens the connections, and lets Node.js compile.
 	warmUp := c.column.warmUp
 	if c.job.Operation == "get" {
-		warmUp *= 8 // it also covers what all requests share
+		warmUp *= 6 // it also covers what all requests share
 	}
 	repeatFor(c.column.measured, warmUp)
 	repeatFor(c.column.bare, warmUp)
