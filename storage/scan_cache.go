@@ -291,7 +291,7 @@ func (c *scanCache) keysBeingWritten(bounds util.Range) (keys [][]byte, _ error)
 	return keys, nil
 }
 
-// endScan ends a scan, and caches found, up to the next span. That is the part of the rest with which the scan
+// endScan ends a scan, and caches found. That is the part of the rest with which the scan
 // has continued, as of its snapshot. It may be empty.
 func (c *scanCache) endScan(scan *cachedScan, found entryRange) {
 	if scan.snapshot != nil {
@@ -318,24 +318,25 @@ func (c *scanCache) endScan(scan *cachedScan, found entryRange) {
 	c.evict()
 }
 
-// insert adds spans for the part of a range that a scan visits before it meets one. The caller holds mu.
+// insert adds spans for the parts of a range that have none. The caller holds mu.
 func (c *scanCache) insert(index *cachedIndex, found entryRange, reverse bool) {
-	gap := scanRange{Range: found.Range, reverse: reverse}
-	if gap.isEmpty() {
-		return
-	}
-	if next := index.firstVisited(gap); next != nil {
-		gap = gap.withEnd(scanRange{Range: next.Range, reverse: reverse}.origin())
-	}
-	if gap.isEmpty() {
-		return
-	}
-	for _, part := range found.within(gap.Range).split(spanBytes) {
-		s := &span{entryRange: part, index: index, reverse: reverse}
-		s.element = c.recent.PushFront(s)
-		c.bytes += s.size()
-		i := index.firstEndingAfter(s.Start)
-		index.spans = slices.Insert(index.spans, i, s)
-		c.mergeNeighbors(index, i)
+	for rest := (scanRange{Range: found.Range}); !rest.isEmpty(); {
+		gap := rest
+		rest.Start = rest.Limit
+		if next := index.firstVisited(gap); next != nil {
+			gap.Limit = next.Start
+			rest.Start = next.Limit
+		}
+		if gap.isEmpty() {
+			continue
+		}
+		for _, part := range found.within(gap.Range).split(spanBytes) {
+			s := &span{entryRange: part, index: index, reverse: reverse}
+			s.element = c.recent.PushFront(s)
+			c.bytes += s.size()
+			i := index.firstEndingAfter(s.Start)
+			index.spans = slices.Insert(index.spans, i, s)
+			c.mergeNeighbors(index, i)
+		}
 	}
 }

@@ -366,6 +366,17 @@ func TestLongScansAreCachedInParts(t *testing.T) {
 	}
 }
 
+func TestOneScanFillsAllGaps(t *testing.T) {
+	withRawIndex(t, func(t *testing.T, index rawIndex) {
+		index.writeNumbered(2000)
+		for i := 100; i < 2000; i += 100 {
+			index.scan(rawRange(fmt.Sprintf("b%05d", i), "c"), false, 10, nil)
+		}
+		require.Len(t, index.all(), 2000)
+		assert.Zero(t, index.countReads(func() { assert.Len(t, index.all(), 2000) }))
+	})
+}
+
 func TestColdRangesDoNotEvictAQueue(t *testing.T) {
 	withRawIndex(t, func(t *testing.T, index rawIndex) {
 		index.finishJobs("a", 3000)
