@@ -95,10 +95,11 @@ func (d *database) scanIndex(bounds util.Range, reverse bool, yield yieldEntry) 
 	var found entryRange
 	defer func() { d.scans.endScan(scan, found) }()
 
-	if err := scan.settle(); err != nil {
-		return false, d.scanError(err)
-	}
 	for _, cached := range scan.cached {
+		cached, err := scan.settle(cached)
+		if err != nil {
+			return false, d.scanError(err)
+		}
 		if more, err := cached.scan(keys, yield); err != nil || !more {
 			return false, err
 		}
@@ -110,19 +111,20 @@ func (d *database) scanIndex(bounds util.Range, reverse bool, yield yieldEntry) 
 	return more, err
 }
 
-// settle makes the cached ranges agree with the snapshot.
-func (scan *cachedScan) settle() error {
+// settle returns a cached range as the snapshot has it.
+func (scan *cachedScan) settle(cached entryRange) (entryRange, error) {
 	for _, key := range scan.unsettled {
+		if !rangeContains(cached.Range, key) {
+			continue
+		}
 		value, err := scan.snapshot.Get(key, nil)
 		deleted := errors.Is(err, leveldb.ErrNotFound)
 		if err != nil && !deleted {
-			return err
+			return entryRange{}, err
 		}
-		for i := range scan.cached {
-			scan.cached[i] = scan.cached[i].with(indexEntry{key: key, value: value, deleted: deleted})
-		}
+		cached = cached.with(indexEntry{key: key, value: value, deleted: deleted})
 	}
-	return nil
+	return cached, nil
 }
 
 // scanRest continues a scan in its snapshot. found is the first part of what it has read, for the cache.

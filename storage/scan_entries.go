@@ -81,11 +81,8 @@ func (r entryRange) within(bounds util.Range) entryRange {
 	return r
 }
 
-// with returns the range after an entry was added, replaced or deleted. It ignores an entry outside the range.
+// with returns the range after an entry was added, replaced or deleted. The range must contain its key.
 func (r entryRange) with(entry indexEntry) entryRange {
-	if !rangeContains(r.Range, entry.key) {
-		return r
-	}
 	at := r.entries.seek(entry.key)
 	after := r.entries[at:]
 	if len(after) > 0 {
