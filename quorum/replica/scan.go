@@ -215,7 +215,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		}
 		if req.Page != nil && !readsAfterScan {
 			var fits bool
-			fits, readErr = s.completeGroupEntry(ctx, &entry)
+			fits, readErr = s.completeEntry(ctx, &entry)
 			if !fits {
 				s.response.Done = false
 				return false
@@ -242,7 +242,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		err = s.replica.store.Range(req.Bucket, partitions[0], span.From, span.To, span.Reverse, visit)
 	}
 	if readsAfterScan && err == nil {
-		readErr = s.completeGroupEntries(ctx)
+		readErr = s.completeEntries(ctx)
 	}
 	if err := cmp.Or(readErr, err); err != nil {
 		return fmt.Errorf("list keys: %w", err)
@@ -250,9 +250,9 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 	return nil
 }
 
-// completeGroupEntries calls completeGroupEntry for the entries found. The response ends early if ctx does, or
+// completeEntries calls completeEntry for the entries found. The response ends early if ctx does, or
 // the objects of a filter fill the page.
-func (s *scanner) completeGroupEntries(ctx context.Context) error {
+func (s *scanner) completeEntries(ctx context.Context) error {
 	entries := s.response.Entries
 	tokenAt := func(i int) uint64 { return s.keyAt(entries[i].Position).Token }
 	for i := range s.replica.prefetched(len(entries), tokenAt) {
@@ -263,7 +263,7 @@ func (s *scanner) completeGroupEntries(ctx context.Context) error {
 			s.response.Done = false
 			return nil
 		}
-		if _, err := s.completeGroupEntry(ctx, &entries[i]); err != nil {
+		if _, err := s.completeEntry(ctx, &entries[i]); err != nil {
 			return err
 		}
 	}
@@ -274,9 +274,9 @@ func (s *scanner) keyAt(position Position) ring.Key {
 	return position.Key(s.req.Bucket, s.layout)
 }
 
-// completeGroupEntry fills in the fields that an entry of a key group or a filter has beyond the index. It
+// completeEntry fills in the fields that an entry of a key group or a filter has beyond the index. It
 // returns false if the entry does not fit into the response, or after an error.
-func (s *scanner) completeGroupEntry(ctx context.Context, entry *ScanEntry) (fits bool, err error) {
+func (s *scanner) completeEntry(ctx context.Context, entry *ScanEntry) (fits bool, err error) {
 	key := s.keyAt(entry.Position)
 	fits = true
 	switch {
