@@ -208,14 +208,18 @@ def parse(body: bytes) -> Document:
     """Parse a response, in which each field "value" becomes a pair: its bytes, and decoded.
 
     The values are cut out first, because encoding them again would change their white space and
-    numbers. _VALUE_FIELD cannot match within a string, where quotes are escaped.
+    numbers. Within a string, _VALUE_FIELD can match only after a backslash.
     """
     text = body.decode()
     envelope = []
     values: list[tuple[bytes, Any]] = []
-    end = 0
-    while (start := text.find(_VALUE_FIELD, end)) >= 0:
-        start += _VALUE_FIELD_LENGTH
+    end = 0  # of the last value
+    searched = 0
+    while (found := text.find(_VALUE_FIELD, searched)) >= 0:
+        start = found + _VALUE_FIELD_LENGTH
+        searched = start
+        if text[found - 1] == "\\":
+            continue
         envelope.append(text[end:start])
         try:
             decoded, end = _scan(text, start)
@@ -224,6 +228,7 @@ def parse(body: bytes) -> Document:
         except (StopIteration, IndexError, RecursionError, ValueError):
             decoded, end = _scan_unusual(text, start)
         values.append((text[start:end].encode(), decoded))
+        searched = end
     if values:
         # Nodes never send NaN, so it can mark where the pairs belong.
         envelope.append(text[end:])

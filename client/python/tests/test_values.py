@@ -5,6 +5,7 @@ import math
 from typing import Any
 
 import rondodb
+from rondodb._wire import parse
 
 from .fake import ScriptedTest, ok
 
@@ -67,6 +68,10 @@ class EncodingTest(ScriptedTest):
         self.db.put(Color.RED, Color.RED, 1, if_match=Color.RED)
         self.assertEqual(self.fake.requests[0].url.path, "/v1/kv/red/red")
         self.assertEqual(self.headers("If-Match"), ['"red"'])
+
+    def test_name_that_ends_like_the_field_value_is_no_value(self) -> None:
+        document = parse(rb'{"indexes":{"a\"value":1},"value":2}')
+        self.assertEqual(document, {"indexes": {'a"value': 1}, "value": (b"2", 2)})
 
     def test_only_a_missing_key_is_false(self) -> None:
         self.script(ok(), ok(values=[stored(0)]), ok())
