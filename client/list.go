@@ -17,7 +17,7 @@ import (
 // are all keys. A key that exists throughout the listing is yielded exactly once. An error ends the
 // sequence.
 //
-// List, Group and Find, and their forms for one page, honor the options R, Sloppy and Where, and Fields if
+// List, Scan, Group and Find, and their forms for one page, honor the options R, Sloppy and Where, and Fields if
 // they return values. They refuse IfAbsent, IfMatch, Context, Once, ReturnValue and FullReceipt. Each page
 // has its own time limit.
 func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[string, error] {
@@ -30,6 +30,17 @@ func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[stri
 			}
 		}
 	}
+}
+
+// Scan is List with the values of the keys, but without receipts.
+func (c *Client) Scan(ctx context.Context, bucket, prefix string) iter.Seq2[*api.Object, error] {
+	return c.listObjects(ctx, bucket, scanQuery(prefix), 0)
+}
+
+func scanQuery(prefix string) url.Values {
+	query := url.Values{"values": {"true"}}
+	setUnlessEmpty(query, "prefix", prefix)
+	return query
 }
 
 // Range restricts Client.Group or Client.Find. The zero value selects everything.
@@ -51,7 +62,7 @@ func (r Range) query(selection url.Values) url.Values {
 }
 
 const (
-	objectPageSize  = 200 // how many objects Client.Group and Client.Find ask for at a time
+	objectPageSize  = 200 // how many objects Client.Scan, Client.Group and Client.Find ask for at a time
 	defaultPageSize = 100 // of the calls that return one page
 )
 
@@ -119,9 +130,7 @@ func (c *Client) Count(ctx context.Context, bucket, prefix string, q Query) (int
 // keys, up to api.MaxPageKeys; 0 means 100. cursor is "" for the first page, and otherwise the Cursor of
 // the previous one. A page can be short or empty: only one without a cursor is the last.
 func (c *Client) ListPage(ctx context.Context, bucket, prefix string, limit int, cursor string) (*api.Page[api.Object], error) {
-	query := url.Values{"values": {"true"}}
-	setUnlessEmpty(query, "prefix", prefix)
-	return c.objectPage(ctx, bucket, query, limit, cursor)
+	return c.objectPage(ctx, bucket, scanQuery(prefix), limit, cursor)
 }
 
 // GroupPage returns one page of what Group yields, with at most r.Limit keys. See ListPage.

@@ -168,6 +168,7 @@ class Client:
     get_all = _call(AsyncClient.get_all)
     commit = _call(AsyncClient.commit)
     list = _iterate_pages(AsyncClient.list)
+    scan = _iterate_pages(AsyncClient.scan)
     group = _iterate_pages(AsyncClient.group)
     find = _iterate_pages(AsyncClient.find)
     count = _call(AsyncClient.count)

@@ -390,6 +390,21 @@ class AsyncClient:
         query = {"prefix": key_text(prefix) or None, "r": r, "sloppy": sloppy}
         return self._flatten(key_pages(self._cluster, bucket, query | self._filter(where)))
 
+    def scan(
+        self,
+        bucket: str,
+        prefix: Key = "",
+        *,
+        where: Where | None = None,
+        fields: Sequence[str] | None = None,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+    ) -> AsyncGenerator[Entry, None]:
+        """Yield the entries of the keys that list yields. See get for fields."""
+        query = {"prefix": key_text(prefix) or None, "values": True, "r": r, "sloppy": sloppy}
+        query |= self._filter(where, fields)
+        return self._flatten(entry_pages(self._cluster, bucket, query))
+
     def group(
         self,
         bucket: str,

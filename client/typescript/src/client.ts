@@ -170,6 +170,15 @@ export class Client {
     }
   }
 
+  /** Yields the keys that `list` does, with their values. */
+  async *scan<T = unknown>(bucket: string, ...rest: [prefix?: Key, options?: ListOptions & FieldOptions]): AsyncGenerator<Entry<T>, void> {
+    const [prefix, options] = prefixAndOptions(rest);
+    checkOptions(options, SUPPORTED.scan);
+    for await (const page of entryPages<T>(this.#transport, { ...options, bucket, query: prefixQuery(prefix) })) {
+      for (const entry of page) yield entry;
+    }
+  }
+
   /** Yields the keys of one key group in order. The prefix must contain the bucket's delimiter, as in "room42/". */
   async *group<T = unknown>(bucket: string, prefix: Key, options: GroupOptions = {}): AsyncGenerator<Entry<T>, void> {
     checkOptions(options, SUPPORTED.group);

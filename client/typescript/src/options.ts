@@ -199,6 +199,7 @@ export const SUPPORTED = {
   delete: [...WRITE, ...CONDITIONS],
   update: [...WRITE, "r", "ttlMs", "contentType"],
   list: LIST,
+  scan: [...LIST, "fields"],
   group: RANGE,
   find: [...RANGE, "prefix", "is"],
   count: [...LIST, "prefix", "by", "is", "from", "to"],

@@ -252,9 +252,10 @@ func (s *scenario) filtersAndFields() {
 	batch := Command{Op: "batch", Bucket: sorted, Operations: []Operation{{Action: "get", Key: get.Key}}}.with(selection)
 	found := []Reply{s.do(get)}
 	found = append(found, s.do(batch).Objects...)
+	found = append(found, s.do(Command{Op: "scan", Bucket: sorted, Prefix: []byte(s.key)}.with(filter)).Objects...)
 	found = append(found, s.do(Command{Op: "group", Bucket: sorted, Prefix: prefix}.with(filter)).Objects...)
 	found = append(found, s.do(Command{Op: "find", Bucket: sorted, By: sortedIndex, Is: []string{s.key}}.with(filter)).Objects...)
-	require.Len(s, found, 4)
+	require.Len(s, found, 5)
 	for _, object := range found {
 		assert.Equal(s, []string{`{"price":1.50}`}, object.texts())
 		assert.Equal(s, api.Partial, object.Context)

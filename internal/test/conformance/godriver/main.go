@@ -111,6 +111,8 @@ func (d *driver) execute(c command) (reply, error) {
 		return replyOfPage(db.FindPage(ctx, c.Bucket, client.Query{By: c.By, Is: c.Is, Prefix: string(c.Prefix), Range: bounds}, c.Cursor))
 	case "list":
 		return list(ctx, db, c)
+	case "scan":
+		return collect(db.Scan(ctx, c.Bucket, string(c.Prefix)))
 	case "group":
 		return collect(db.Group(ctx, c.Bucket, string(c.Prefix), bounds))
 	case "find":

@@ -103,6 +103,7 @@ const commands = {
   find_page: ({ bucket, by, is, prefix, limit, cursor }) =>
     db.findPage(bucket, by, { is, prefix: keyOf(prefix), limit, cursor }).then(encodePage),
   list: (c) => collect(db.list(c.bucket, keyOf(c.prefix), optionsOf(c.options)), (key) => ({ key: base64(keyBytes(key)) })),
+  scan: (c) => collect(db.scan(c.bucket, keyOf(c.prefix), optionsOf(c.options))),
   group: ({ bucket, prefix, from, to, reverse, limit, options }) =>
     collect(db.group(bucket, keyOf(prefix), { from, to, reverse, limit, ...options })),
   find: ({ bucket, by, is, prefix, from, to, reverse, limit, options }) =>

@@ -187,6 +187,8 @@ class Driver:
             case "list":
                 found = await collect(self.db.list(bucket, prefix, **options))
                 return {"objects": [{"key": encode(key)} for key in found]}
+            case "scan":
+                return describe_all(await collect(self.db.scan(bucket, prefix, **options)))
             case "group":
                 return describe_all(await collect(self.db.group(bucket, prefix, **bounds)))
             case "find":
