@@ -71,5 +71,7 @@ func (r *pollResponse) Wire(c *wire.Codec) {
 func wireDuration(c *wire.Codec, d *time.Duration) {
 	microseconds := uint64(d.Microseconds())
 	c.Uvarint(&microseconds)
-	*d = time.Duration(min(microseconds, uint64(maxHold.Microseconds()))) * time.Microsecond
+	if c.Reading {
+		*d = time.Duration(min(microseconds, uint64(maxHold.Microseconds()))) * time.Microsecond
+	}
 }

@@ -1,6 +1,9 @@
 package wire
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"math"
+)
 
 // Codec encodes or decodes a message with the same code, so that the two directions cannot diverge.
 // Decoded byte slices alias the input. It is not safe for concurrent use.
@@ -65,6 +68,16 @@ func (c *Codec) Uvarint(v *uint64) {
 		*v = c.Reader.Uvarint()
 	} else {
 		c.Writer.Uvarint(*v)
+	}
+}
+
+// Uint32 writes or reads a varint of up to 32 bits.
+func Uint32[T ~uint32](c *Codec, v *T) {
+	number := uint64(*v)
+	c.Uvarint(&number)
+	if c.Reading {
+		c.Check(number <= math.MaxUint32, "number out of range")
+		*v = T(number)
 	}
 }
 

@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -25,16 +24,9 @@ type SubsectorSummary struct {
 }
 
 func (s *SubsectorSummary) wire(c *wire.Codec) {
-	wireSubsector(c, &s.Subsector)
+	wire.Uint32(c, &s.Subsector)
 	c.Fixed64(&s.Digest)
 	c.Fixed64(&s.Objects)
-}
-
-func wireSubsector(c *wire.Codec, subsector *api.Subsector) {
-	number := uint64(*subsector)
-	c.Uvarint(&number)
-	c.Check(number <= math.MaxUint32, "bad subsector")
-	*subsector = api.Subsector(number)
 }
 
 // add includes one object. Only a quorum read can tell the values of one that is locked or undecodable, or

@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/rondodb/rondo/internal/wire"
@@ -76,7 +77,12 @@ func Wire[T any, M wire.Pointer[T]](name string, message T) Sample {
 
 // WireInto is Wire for a message whose decoding depends on fields that are set in blank.
 func WireInto[T any, M wire.Pointer[T]](name string, message, blank T) Sample {
-	return Exact(name, message, wire.Marshal(nil, M(&message)), func(b []byte) (T, error) {
+	// Encoding must not write to the message. With a second sender, the race detector checks that.
+	var other sync.WaitGroup
+	other.Go(func() { wire.Marshal(nil, M(&message)) })
+	encoded := wire.Marshal(nil, M(&message))
+	other.Wait()
+	return Exact(name, message, encoded, func(b []byte) (T, error) {
 		decoded := blank
 		err := wire.Unmarshal(wire.NewReader(b, errors.New("malformed")), M(&decoded))
 		return decoded, err
