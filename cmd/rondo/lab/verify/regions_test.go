@@ -8,7 +8,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 )
 
-// A write through eu must be in a later read exactly where docs/design/regions.md promises it.
+// A write through eu must be in a later read exactly where docs/api/consistency.md promises it.
 func TestGuaranteesWithRegions(t *testing.T) {
 	for _, test := range []struct {
 		us       api.RegionRole
