@@ -230,7 +230,7 @@ func (w *goldenWriter) writeChangeLog() {
 func (w *goldenWriter) commitWithoutReleasingLocks() {
 	w.txnMessages.lose("release", "read")
 	response := w.call("n1", http.MethodPost, "txn?timeout=1s", `[{"bucket":"registers","put":"from","value":1},{"bucket":"registers","put":"to","value":2}]`)
-	require.Contains(w.t, response.Detail, "has committed")
+	require.Equal(w.t, "200", response.summary())
 	w.facts.HasTransaction = true
 }
 

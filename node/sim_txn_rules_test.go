@@ -186,6 +186,8 @@ func withTxnRules(t *testing.T, test func(t *testing.T, r *txnRules)) {
 			Membership: notSweeper{in.members},
 			Now:        func() time.Time { return time.Now().Add(r.skew) },
 			Lag:        r.node(0).clock.Lag,
+
+			CheckProtocol: in.members.CheckProtocol,
 			ReadOnlyReason: func() string {
 				if r.readOnly.Load() {
 					return "backup"
@@ -280,7 +282,11 @@ func (r *txnRules) leaveInDoubt() (commit txnMessage) {
 func (r *txnRules) leaveUnreleased(req txn.Request) {
 	r.coordinator.lose("release", "read")
 	_, err := r.transact(req, time.Second)
-	require.ErrorContains(r.t, err, "has committed")
+	if r.node(0).buckets.Get(r.key("x").Bucket).Index == "" {
+		require.NoError(r.t, err)
+	} else {
+		require.ErrorContains(r.t, err, "has committed")
+	}
 	r.coordinator.lose("release")
 }
 
