@@ -33,7 +33,8 @@
 //	              purge.go: deleting dropped buckets; convert.go, convert_large.go: converting earlier formats
 //	HintStore     hints.go, hint_stats.go: hints for other nodes
 //	TombstoneGC   tombstones.go, timestamps.go, shrink.go: garbage collection, expiry and eviction
-//	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths
+//	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths;
+//	              unawaited_locks.go: locks of transactions that may have been acknowledged
 //	FieldIndexes  field_index.go: secondary indexes
 //	MerkleTrees   tree.go, leaves.go, rebuild.go, regroup.go, scrub.go: anti-entropy and scrubbing
 //	              sectors.go: digests for incremental backups

@@ -18,6 +18,7 @@ import (
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/record"
+	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -347,8 +348,8 @@ func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object
 	for _, index := range indexes {
 		definitions = append(definitions, index.definition())
 	}
-	oldValues := fields.EntryValues(name, old, definitions)
-	newValues := fields.EntryValues(name, new, definitions)
+	oldValues := entryValues(name, old, definitions)
+	newValues := entryValues(name, new, definitions)
 
 	for i, index := range indexes {
 		sizes := map[string]int{} // by entry
@@ -376,6 +377,17 @@ func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object
 		}
 	}
 	return changes
+}
+
+// entryValues is fields.EntryValues, with the entries in fields.LockedRange.
+func entryValues(name string, object vclock.Object, definitions []fields.Index) [][]string {
+	values := fields.EntryValues(name, object, definitions)
+	if register.HasUnawaitedLock(object) {
+		for i := range values {
+			values[i] = append(values[i], fields.LockedRange.From)
+		}
+	}
+	return values
 }
 
 // putIndexChanges adds changes of index entries to a batch.

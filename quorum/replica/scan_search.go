@@ -17,6 +17,11 @@ const maxUnindexedReads = 4
 // scanFieldIndex scans the requested ranges of a field index, and examines the keys in
 // fields.UnindexedRange, which have too many entries to store.
 func (s *scanner) scanFieldIndex(ctx context.Context) error {
+	// This precedes the scan, which could miss a release that removes a lock meanwhile.
+	if err := s.findLockedKeys(); err != nil {
+		return err
+	}
+
 	// A key may become unindexed during the scan, or cease to be, so look before and after it.
 	unindexed := map[string]bool{}
 	if err := s.findUnindexedKeys(unindexed); err != nil {
@@ -91,18 +96,32 @@ func searchEntry(entry string, valueSize int) ScanEntry {
 	return ScanEntry{Position: Position{Name: entry}, State: vclock.Live, ValueSize: valueSize}
 }
 
+// findLockedKeys reports the index as incomplete while it may lack an acknowledged transaction, and has those locks
+// resolved. That happens only to transactions that began before their coordinator knew of the index.
+func (s *scanner) findLockedKeys() error {
+	return s.findMarkedKeys(fields.LockedRange, func(name string) {
+		s.response.Building = true
+		s.replica.config.Repropose(s.bucket.PlaceKey(s.layout, s.req.Bucket, name))
+	})
+}
+
 // findUnindexedKeys adds to names the unindexed keys that the search must examine.
 func (s *scanner) findUnindexedKeys(names map[string]bool) error {
 	if !s.req.Page.Search.WithMembers {
 		return nil
 	}
-	span := Span{From: fields.UnindexedRange.From + s.req.Prefix, To: fields.UnindexedRange.To}
+	return s.findMarkedKeys(fields.UnindexedRange, func(name string) { names[name] = true })
+}
+
+// findMarkedKeys visits the keys with the search's prefix in a range of markers.
+func (s *scanner) findMarkedKeys(markers fields.Range, visit func(name string)) error {
+	span := Span{From: markers.From + s.req.Prefix, To: markers.To}
 	return s.find(span, func(entry string, valueSize int) bool {
 		name := entry[valueSize:]
 		if !strings.HasPrefix(name, s.req.Prefix) {
 			return false
 		}
-		names[name] = true
+		visit(name)
 		return true
 	})
 }

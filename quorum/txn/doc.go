@@ -19,7 +19,7 @@
 //   - A commit stays in its slot until all its writes have been released.
 //   - A key is released without its write only if the attempt can no longer commit.
 //   - What was read under locks is reported only after a commit.
-//   - A transaction is acknowledged only after the keys that its operations write have been released.
+//   - A transaction is acknowledged before its writes are released only if their locks say so.
 //   - Clocks affect only who waits, for how long, and when values and tokens expire.
 //
 // # Files
@@ -31,7 +31,7 @@
 //	locking.go      the first round, and retries
 //	waiting.go      how long a transaction waits for busy keys
 //	snapshot.go     transactions that only read
-//	release.go      the third round, for which a response waits
+//	release.go      the third round, and whether the response waits for it
 //	token.go        recognizes a request that has committed before
 //	evaluate.go     computes the writes, and checks everything that can reject them
 //	slot.go         the content of a slot, and its changes

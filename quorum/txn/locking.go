@@ -193,6 +193,7 @@ func (r *lockRound) lockToken(ctx context.Context, waitUntil time.Time) {
 // lockKey locks one key, and records the result. A failure withdraws the requests that are still waiting.
 func (r *lockRound) lockKey(ctx context.Context, i int, lock register.Lock, options quorum.LockOptions) {
 	key := r.t.keys[i]
+	lock.Unawaited = lock.Unawaited && r.t.request.Operations[i].Writes // never set for a token
 	object, e := r.t.m.registers.Lock(ctx, key, lock, options)
 
 	r.mu.Lock()

@@ -11,18 +11,56 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// maxConcurrentReads limits the values that awaitReleased holds at the same time.
-const maxConcurrentReads = 16
+const (
+	// maxConcurrentReads limits the values that awaitReleased holds at the same time.
+	maxConcurrentReads = 16
+
+	// maxBacklog limits the transactions that have been acknowledged, and are still releasing their keys. Each one
+	// counts with its keys, and with one more for every backlogUnit bytes of memory that its request held.
+	maxBacklog  = 1024
+	backlogUnit = 32 << 10
+)
+
+// mayAnswerAtCommit reports whether the response to an attempt that begins now need not wait for its releases.
+// Every later request meets the locks, but indexes and change logs change only at the release. This node may not
+// have heard of one yet, so the replicas check that again; see register.Lock.Unawaited.
+func (t *transaction) mayAnswerAtCommit() bool {
+	for _, op := range t.request.Operations {
+		if !op.Writes {
+			continue
+		}
+		if settings := t.m.config.Buckets.Get(op.Key.Bucket); settings.Index != "" || settings.KeepChanges > 0 {
+			return false
+		}
+	}
+	return t.m.config.CheckProtocol(peer.ProtocolUnawaitedLocks) == nil
+}
+
+// joinBacklog moves the transaction from the keys in flight to the backlog, so that its releases do not get other
+// transactions refused. It returns false if there is no room.
+func (t *transaction) joinBacklog() bool {
+	units := len(t.keys) + int(t.request.Memory.Held()/backlogUnit)
+	if t.m.backlog.TryAcquire(t.user, units) != nil {
+		return false
+	}
+	t.limit.Release(t.user, t.units)
+	t.limit = t.m.backlog
+	t.units = units
+	return true
+}
 
 // releaseCommitted releases all keys in the background, and then frees the slot. It waits for the keys that
-// the operations have written, because their index entries change only now. It returns false if ctx ends first.
-func (t *transaction) releaseCommitted(ctx context.Context, id register.TxnID, committed *slot) bool {
+// the operations have written if the locks have promised that, or to slow the client down while releases lag. It
+// returns false if the transaction cannot be acknowledged before ctx ends.
+func (t *transaction) releaseCommitted(ctx context.Context, lock register.Lock, committed *slot) bool {
+	id := lock.Txn
 	var written, others []ring.Key
 	for i, key := range t.keys {
 		if i != t.token && committed.committedWrite(id, key) != nil {
@@ -52,13 +90,16 @@ func (t *transaction) releaseCommitted(ctx context.Context, id register.TxnID, c
 		}
 	})
 
+	if lock.Unawaited && t.joinBacklog() {
+		return true
+	}
 	select {
 	case keys := <-unconfirmed:
-		return t.awaitReleased(ctx, keys)
+		return t.awaitReleased(ctx, keys) || lock.Unawaited
 	case <-ctx.Done():
 	case <-t.m.ctx.Done():
 	}
-	return len(written) == 0
+	return len(written) == 0 || lock.Unawaited
 }
 
 // awaitReleased waits until a transaction that has committed no longer holds any of the keys. It reads them,

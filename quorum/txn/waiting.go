@@ -66,7 +66,7 @@ func (l *commitLatency) observeSince(ctx context.Context, start time.Time) {
 	l.sampledAt = time.Now()
 }
 
-// reserve returns the time to allow for all three rounds, of which the estimate covers two.
+// reserve returns the time to allow for all rounds before the response. The estimate covers all but the first.
 func (l *commitLatency) reserve() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,6 +16,7 @@ import (
 const (
 	kindOversized = 0x00 // not a value; see OversizedRange
 	kindUnindexed = 0x01 // not a value; see UnindexedRange
+	kindLocked    = 0x02 // not a value; see LockedRange
 	kindMissing   = 0x08 // a later field of a compound index has no value; no text of a query encodes as this
 	kindFalse     = 0x10
 	kindTrue      = 0x11

@@ -28,6 +28,10 @@ var (
 	UnindexedRange = Range{From: string(rune(kindUnindexed)), To: string(rune(kindUnindexed + 1))}
 )
 
+// LockedRange has one entry for each key whose other entries may lack an acknowledged transaction. It also
+// precedes the ranges of all queries.
+var LockedRange = Range{From: string(rune(kindLocked)), To: string(rune(kindLocked + 1))}
+
 // maxRewriteUsage is the multiple of the limits up to which any write may replace a larger value. Five
 // replicas can each do that concurrently without exceeding maxStoredUsage.
 const maxRewriteUsage = 2

@@ -43,7 +43,7 @@ func (q *Query) Ranges() ([]Range, error) {
 	var ranges []Range
 	for _, prefix := range encodePrefixes(q.Is) {
 		if !hasBounds {
-			ranges = append(ranges, Range{max(prefix, UnindexedRange.To), prefixEnd(prefix)})
+			ranges = append(ranges, Range{max(prefix, LockedRange.To), prefixEnd(prefix)})
 			continue
 		}
 		for _, kind := range []byte{kindNumber, kindString} {

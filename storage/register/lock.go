@@ -19,7 +19,7 @@ type TxnID struct {
 	Revision uint64
 }
 
-// Lock reserves a register for an attempt of a transaction. Only Txn matters for safety.
+// Lock reserves a register for an attempt of a transaction. Only Txn and Unawaited matter for safety.
 type Lock struct {
 	Txn TxnID
 
@@ -35,6 +35,10 @@ type Lock struct {
 	// it in. Locks in older data directories have none.
 	WallClock uint64
 
+	// Unawaited means that the transaction writes this register, and may be acknowledged before the release.
+	// Indexes and change logs must then lead their readers to the lock.
+	Unawaited bool
+
 	// createdTombstone means that the version was created only to carry the lock, and deletes nothing.
 	createdTombstone bool
 }
@@ -44,7 +48,7 @@ var errCorruptLock = errors.New("the lock of a register is corrupt")
 // Wire encodes or decodes the lock. The encoding is stored on disk.
 func (l *Lock) Wire(c *wire.Codec) {
 	hasWallClock := l.WallClock != 0
-	c.Bools(&l.createdTombstone, &hasWallClock)
+	c.Bools(&l.createdTombstone, &hasWallClock, &l.Unawaited)
 	wire.Int(c, &l.Txn.N, 1, ring.MaxReplicas)
 	wire.Text(c, &l.Txn.Slot)
 	c.Fixed64(&l.Txn.Revision)
@@ -72,6 +76,12 @@ func LockOf(object vclock.Object) (*Lock, error) {
 		return nil, err
 	}
 	return &lock, nil
+}
+
+// HasUnawaitedLock reports whether a register may lack an acknowledged write; see Lock.Unawaited.
+func HasUnawaitedLock(object vclock.Object) bool {
+	lock, err := LockOf(object)
+	return err != nil || lock != nil && lock.Unawaited
 }
 
 // LockedError means that a request must wait, because a transaction has locked the register.
