@@ -50,7 +50,10 @@ var tripClusters = map[string]tripCluster{
 // processors take no virtual time, so the count is the elapsed time divided by that of a round trip.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
-	header, rows := readRoundTripTable(t)
+	t.Run("means", testMeanRoundTrips)
+	t.Run("work of a transaction", testWorkOfTransaction)
+
+	header, rows := readRoundTripTable(t, "Operation")
 	require.Len(t, header[1:], len(tripClusters))
 	require.Len(t, rows, len(tripOperations))
 	for column := 1; column < len(header); column++ {
@@ -81,11 +84,11 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// readRoundTripTable returns the cells of the table whose first column is "Operation".
-func readRoundTripTable(t *testing.T) (header []string, rows [][]string) {
+// readRoundTripTable returns the cells of the table whose first column has a title.
+func readRoundTripTable(t *testing.T, title string) (header []string, rows [][]string) {
 	page, err := os.ReadFile(latencyPage)
 	require.NoError(t, err)
-	start := strings.Index(string(page), "| Operation |")
+	start := strings.Index(string(page), "| "+title+" |")
 	require.Positive(t, start)
 	table, _, _ := strings.Cut(string(page[start:]), "\n\n")
 	for line := range strings.Lines(table) {
@@ -145,11 +148,9 @@ var tripOperations = map[string]func(*tripTest){
 	"Linearizable index query for 100 values": func(r *tripTest) {
 		r.list("linear", "values=true&by=kind&is=a")
 	},
-	"DynamoDB GetItem": func(r *tripTest) { r.eachItem("GetItem", `"ConsistentRead":true,"Key":`) },
-	"DynamoDB PutItem": func(r *tripTest) { r.eachItem("PutItem", `"Item":`) },
-	"DynamoDB UpdateItem": func(r *tripTest) {
-		r.eachItem("UpdateItem", `"UpdateExpression":"ADD n :one","ExpressionAttributeValues":{":one":{"N":"1"}},"Key":`)
-	},
+	"DynamoDB GetItem":    func(r *tripTest) { r.eachItem("GetItem", `"ConsistentRead":true,"Key":`) },
+	"DynamoDB PutItem":    func(r *tripTest) { r.eachItem("PutItem", `"Item":`) },
+	"DynamoDB UpdateItem": func(r *tripTest) { r.eachItem("UpdateItem", addToItem) },
 	"DynamoDB Query of 100 items": func(r *tripTest) {
 		r.readItems("Query", `"KeyConditionExpression":"pk = :p","ExpressionAttributeValues":{":p":{"S":"`+r.collection+`"}}`)
 	},
@@ -192,24 +193,12 @@ type tripTest struct {
 func newTripTest(a *apiTest, cluster tripCluster) *tripTest {
 	r := &tripTest{apiTest: a, tripCluster: cluster, location: newSimLocation()}
 	r.location.latency = 0
-	a.s.writeBuffer = 8 << 20 // compactions would only slow down the test
-	a.s.partitions = 256      // the default; it decides how many scans a page needs
-	a.s.normalCaches = true
-	a.s.repair = simRepair{noExchange: true, noCollection: true, noVerification: true, productionIntervals: true}
-	a.s.breakLinks(0, func(from, to string, rule *memnet.Rule) {
-		*rule = memnet.Rule{}
-		if from != "" && to != "" {
-			rule.Delay = tripTime / 2
-		}
-	})
-	a.do(fmt.Sprint("cluster ", cluster.nodes))
-
+	startTripCluster(a, cluster.nodes)
 	a.ok("n1", http.MethodPut, "buckets/plain", `{"index":["kind"]}`)
 	a.ok("n1", http.MethodPut, "buckets/merged", `{"backup":false,"resolve":"merge"}`)
 	a.ok("n1", http.MethodPut, "buckets/grouped", `{"backup":false,"group":"/"}`)
 	a.ok("n1", http.MethodPut, "buckets/linear", `{"backup":false,"consistency":"linearizable","index":["kind"]}`)
 	a.ok("n1", http.MethodPut, "buckets/scratch", `{"backup":false}`)
-	a.onTableOK("n1", "CreateTable", `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"pk","KeyType":"HASH"},{"AttributeName":"sk","KeyType":"RANGE"}],"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"},{"AttributeName":"sk","AttributeType":"S"}]`)
 	a.ok("n1", http.MethodPatch, "buckets/items", `{"backup":false}`)
 	time.Sleep(2 * time.Second)
 	if cluster.isDown {
@@ -229,6 +218,22 @@ func newTripTest(a *apiTest, cluster tripCluster) *tripTest {
 		r.putItems(25, `{"PutRequest":{"Item":{"pk":{"S":"`+r.collection+`"},"sk":{"S":"`+strconv.Itoa(i)+`-%d"}}}}`)
 	}
 	return r
+}
+
+// startTripCluster starts nodes that are all one tripTime apart, and creates the table "items".
+func startTripCluster(a *apiTest, nodes int) {
+	a.s.writeBuffer = 8 << 20 // compactions would only slow down the test
+	a.s.partitions = 256      // the default; it decides how many scans a page needs
+	a.s.normalCaches = true
+	a.s.repair = simRepair{noExchange: true, noCollection: true, noVerification: true, productionIntervals: true}
+	a.s.breakLinks(0, func(from, to string, rule *memnet.Rule) {
+		*rule = memnet.Rule{}
+		if from != "" && to != "" {
+			rule.Delay = tripTime / 2
+		}
+	})
+	a.do(fmt.Sprint("cluster ", nodes))
+	a.onTableOK("n1", "CreateTable", `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"pk","KeyType":"HASH"},{"AttributeName":"sk","KeyType":"RANGE"}],"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"},{"AttributeName":"sk","AttributeType":"S"}]`)
 }
 
 // measure times an operation, after the background work of earlier ones has ended.
