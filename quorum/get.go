@@ -38,6 +38,30 @@ func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions
 	return result, nil
 }
 
+// IsProbablyNew reports whether this node owns a key, and stores nothing for it. That is only a hint, which
+// lets a caller try a conditional write before a read. It is false if the disk is slow or fails.
+func (c *Coordinator) IsProbablyNew(ctx context.Context, key ring.Key) bool {
+	t, e := c.locateReplicas(key)
+	if e != nil || !t.selfIsCountedOwner() {
+		return false
+	}
+	if _, digest, cached := c.store.TryGet(t.key, true); cached {
+		return digest == 0
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, knownVersionTimeout)
+	defer cancel()
+	stored := t.key
+	isNew, err := runDiskWork(ctx, c, func() (bool, error) {
+		if c.store.ReadSize(stored) > 0 { // no memory is reserved for a large value
+			return false, nil
+		}
+		_, digest, err := c.store.Get(stored)
+		return digest == 0, err
+	})
+	return err == nil && isNew
+}
+
 // medianTimes returns the lower and the upper median of times, which must not be empty.
 func (r *ReadResult) medianTimes() (lower, upper uint64) {
 	slices.Sort(r.times)

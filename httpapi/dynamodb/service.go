@@ -15,9 +15,10 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// Coordinator is a kv.Coordinator that also offers turns; see quorum.Turn.
+// Coordinator is a kv.Coordinator that also offers what swaps need; see quorum.Coordinator.
 type Coordinator interface {
 	kv.Coordinator
+	IsProbablyNew(ctx context.Context, key ring.Key) bool
 	BeginTurn(ctx context.Context, key ring.Key) (quorum.ReadResult, quorum.Turn, error)
 	PutInTurn(ctx context.Context, key ring.Key, turn quorum.Turn, value request.Value, options quorum.WriteOptions) (quorum.WriteResult, error)
 	EndTurn(ctx context.Context, key ring.Key, turn quorum.Turn) error

@@ -20,7 +20,8 @@ import (
 )
 
 // A write that depends on the old item is a swap: read the item, evaluate the write, and store the
-// result if the revision is unchanged. Otherwise start again.
+// result if the revision is unchanged. Otherwise start again. If the item is probably new, the first attempt
+// skips the read, because the condition of its write checks that.
 //
 // Concurrent swaps of one item would mostly make each other fail. So a node runs one round at a time for
 // each item, and all writes that are waiting share the next round: one read, each write evaluated in
@@ -149,6 +150,7 @@ func (w *waiter) isStarving() bool { return w.conflicts >= conflictsBeforeTurn }
 // Further rounds get a goroutine that belongs to no request.
 func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter) {
 	r := round{swapper: s, key: key, waiters: []*waiter{self}, memory: self.memory.NewSibling()}
+	r.assumesAbsent = self.write.condition.Matches(nil) && s.config.Coordinator.IsProbablyNew(ctx, key)
 	if waiters := s.nextRound(key, r.run(ctx)); waiters != nil {
 		go s.runShared(key, waiters)
 	}
@@ -176,6 +178,9 @@ type round struct {
 	results []writeResult // indexed like waiters, once they are evaluated
 	memory  budget.Grant
 	turn    quorum.Turn // from the read that begins it until the write that ends it; otherwise zero
+
+	// assumesAbsent means that the round does not read. Its results are valid only if it creates the item.
+	assumesAbsent bool
 }
 
 // run answers all waiters, or else returns them for another round.
@@ -191,6 +196,10 @@ func (r *round) run(ctx context.Context) (retries []*waiter) {
 		return nil
 	}
 	value := r.evaluate(old, footprint(object))
+	if value == nil && r.assumesAbsent {
+		r.waiters[0].state.CompareAndSwap(proposed, queued)
+		return r.waiters
+	}
 	if value == nil {
 		r.answerAll()
 		return nil
@@ -257,6 +266,9 @@ func (r *round) recoverFromPanic() {
 }
 
 func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
+	if r.assumesAbsent {
+		return vclock.Object{}, nil, nil
+	}
 	var result quorum.ReadResult
 	var err error
 	if slices.ContainsFunc(r.waiters, (*waiter).isStarving) {
@@ -342,7 +354,11 @@ func (r *round) store(ctx context.Context, read vclock.Object, value request.Val
 	}
 
 	err = r.put(ctx, turn, value, options)
-	if hasCode(err, api.CodeOutcomeExpired) && !mayBeApplied(err) && read.IsRegister() {
+	isIDTooOld := hasCode(err, api.CodeOutcomeExpired) && !mayBeApplied(err)
+	if isIDTooOld && r.assumesAbsent { // the next round reads the revision
+		return true, nil
+	}
+	if isIDTooOld && read.IsRegister() {
 		// This node's clock is behind, or was set back. A revision is later than all earlier IDs.
 		options.ID = r.newID(time.Unix(0, int64(read.MaxTime())))
 		err = r.put(ctx, turn, value, options)

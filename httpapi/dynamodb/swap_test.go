@@ -38,18 +38,24 @@ type counterRegister struct {
 
 	mu     sync.Mutex
 	object vclock.Object
+	gets   int
 	puts   int
 	turns  int
 	turn   quorum.Turn // the one that has begun and not ended
+
+	looksNew bool // the result of IsProbablyNew
 
 	// fault, unless nil, decides what becomes of each write, counted from 1.
 	fault func(put int) (isApplied bool, err error)
 }
 
+func (c *counterRegister) IsProbablyNew(context.Context, ring.Key) bool { return c.looksNew }
+
 func (c *counterRegister) Get(_ context.Context, _ ring.Key, _ quorum.ReadOptions) (quorum.ReadResult, error) {
 	time.Sleep(readLatency)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.gets++
 	return quorum.ReadResult{Object: c.object}, nil
 }
 
@@ -294,11 +300,43 @@ func TestPanicFailsOnlyItsRound(t *testing.T) {
 
 func TestSwapAfterTheClockWasSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &counterRegister{}
-		earlier := quorum.WriteOptions{ID: register.NewID("a", time.Now().Add(time.Hour), 1)}
-		c.apply(request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"pk":"a"}`)}, earlier)
-		assert.NoError(t, increment(c.newNode("a"), time.Second, "").err)
-		assert.EqualValues(t, 1, c.count())
+		for _, looksNew := range []bool{false, true} {
+			c := &counterRegister{looksNew: looksNew}
+			earlier := quorum.WriteOptions{ID: register.NewID("a", time.Now().Add(time.Hour), 1)}
+			c.apply(request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"pk":"a"}`)}, earlier)
+			assert.NoError(t, increment(c.newNode("a"), time.Second, "").err)
+			assert.EqualValues(t, 1, c.count())
+		}
+	})
+}
+
+func TestNewItemIsNotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &counterRegister{looksNew: true}
+		require.NoError(t, increment(c.newNode("a"), time.Second, "attribute_not_exists(pk)").err)
+		assert.Equal(t, 1, c.count())
+		assert.Zero(t, c.gets)
+	})
+}
+
+// This node's replica has missed the item.
+func TestItemThatOnlyLooksNew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &counterRegister{looksNew: true}
+		s := c.newNode("a")
+		require.NoError(t, increment(c.newNode("b"), time.Second, "").err)
+
+		err := increment(s, time.Second, "attribute_not_exists(pk)").err
+		assert.True(t, hasCode(err, api.CodePreconditionFailed), "got %v, want a failed condition", err)
+		require.NoError(t, increment(s, time.Second, "").err)
+		assert.Equal(t, 2, c.count())
+
+		// Deleting an absent item writes nothing, so no condition would expose the mistake.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		deleted := s.apply(ctx, ring.NewKey("table", "a/"), &write{table: counterTable, value: request.Value{Delete: true}}, nil)
+		require.NoError(t, deleted.err)
+		assert.Equal(t, 2, countIn(deleted.old))
 	})
 }
 
