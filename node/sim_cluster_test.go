@@ -147,6 +147,7 @@ type simHost struct {
 
 	unreadable atomic.Int64 // number of active faults that make table reads fail
 	failsSyncs atomic.Bool  // every fsync fails
+	syncDelay  atomic.Int64 // nanoseconds that an fsync of a journal takes
 	joinless   bool         // it is started without --join and --founders
 
 	provisionFile, adminPasswordFile string
@@ -487,6 +488,9 @@ func (s *simulation) open(h *simHost) error {
 		s.countEvent("starts without --join")
 	}
 	disk.Inject(func(op memdisk.Op, fd leveldb.FileDesc) error {
+		if op == memdisk.OpSync && fd.Type == leveldb.TypeJournal {
+			time.Sleep(time.Duration(h.syncDelay.Load()))
+		}
 		if op == memdisk.OpSync && h.failsSyncs.Load() {
 			return syscall.EIO
 		}
@@ -786,6 +790,7 @@ func (s *simulation) endFaults() error {
 		s.resume(h)
 		s.fixClock(h)
 		h.unreadable.Store(0)
+		h.syncDelay.Store(0)
 		h.resumeDisk()
 		if err := s.healDisk(h); err != nil {
 			return err

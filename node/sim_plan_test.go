@@ -136,6 +136,8 @@ type planner struct {
 	in, out    []string // members and former members, if every change succeeded
 	started    int      // number of spare nodes started so far
 	lines      []string
+
+	longestFault time.Duration // limits faultDuration; 0 = no limit
 }
 
 func (p *planner) add(format string, args ...any) {
@@ -184,6 +186,9 @@ func (p *planner) someNodes() string {
 // faultDuration returns the duration of a fault: usually seconds, but sometimes longer than memberlist
 // remembers dead nodes by default.
 func (p *planner) faultDuration() time.Duration {
+	if p.longestFault > 0 {
+		return p.span(100*time.Millisecond, p.longestFault)
+	}
 	switch p.random.IntN(8) {
 	case 0:
 		if p.random.IntN(5) == 0 { // longer than any timeout

@@ -78,6 +78,7 @@ import (
 //	full n1 [for 5s]                  fill the node's disk
 //	eio n1                            the next fsync of a journal fails
 //	hang-disk n1 [for 5s]             writes and fsyncs of a running node block; a crash or stop ends that
+//	slow-disk n1 n2 50ms [for 5s]     fsyncs of journals take this much longer, also after a restart
 //	fail-disk n1 [for 5s]             all fsyncs of a running node fail; a crash or stop ends that
 //	resume-disk n1                    end hang-disk and fail-disk
 //	unreadable n1 [for 5s]            reads of its tables fail
@@ -333,6 +334,8 @@ func (s *simulation) applyFault(name string, args []string) error {
 		return s.split(args, lasts)
 	case "slow":
 		return s.slow(args, lasts)
+	case "slow-disk":
+		return s.slowDisks(args, lasts)
 	case "lossy", "double":
 		return s.packets(name, args, lasts)
 	case "clock", "drift":
@@ -403,12 +406,11 @@ func (s *simulation) after(d time.Duration, undo func() error) {
 	})
 }
 
-func (s *simulation) eachHost(name string, args []string, lasts time.Duration) error {
-	var hosts []*simHost
+// namedHosts returns the machines of nodes, of regions, or of "all".
+func (s *simulation) namedHosts(args []string) (hosts []*simHost, _ error) {
 	for _, arg := range args {
 		if arg == "all" {
-			hosts = s.present()
-			break
+			return s.present(), nil
 		}
 		if in := s.inRegion(arg); len(in) > 0 {
 			hosts = append(hosts, in...)
@@ -416,9 +418,17 @@ func (s *simulation) eachHost(name string, args []string, lasts time.Duration) e
 		}
 		h, err := s.host(arg)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		hosts = append(hosts, h)
+	}
+	return hosts, nil
+}
+
+func (s *simulation) eachHost(name string, args []string, lasts time.Duration) error {
+	hosts, err := s.namedHosts(args)
+	if err != nil {
+		return err
 	}
 	if len(hosts) == 0 {
 		return fmt.Errorf("%s needs a node", name)
@@ -691,6 +701,25 @@ func (s *simulation) slow(args []string, lasts time.Duration) error {
 			r.Delay += d
 		}
 	})
+	return nil
+}
+
+func (s *simulation) slowDisks(args []string, lasts time.Duration) error {
+	if len(args) < 2 {
+		return errors.New("slow-disk needs nodes and a delay")
+	}
+	delay, err := time.ParseDuration(args[len(args)-1])
+	if err != nil {
+		return err
+	}
+	hosts, err := s.namedHosts(args[:len(args)-1])
+	if err != nil {
+		return err
+	}
+	for _, h := range hosts {
+		h.syncDelay.Add(int64(delay))
+		s.after(lasts, func() error { h.syncDelay.Add(-int64(delay)); return nil })
+	}
 	return nil
 }
 
