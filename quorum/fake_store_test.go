@@ -397,6 +397,9 @@ func (s *memStore) Overwrite(key ring.Key, _ storage.Overwriter, fn func(old vcl
 func (s *memStore) Sync(done func(error)) {
 	s.mu.Lock()
 	delay, err := s.syncDelay, s.syncErr
+	if err != nil {
+		s.sickErr = err // as in the real store
+	}
 	s.mu.Unlock()
 	s.syncs.Add(1)
 	if delay == 0 {

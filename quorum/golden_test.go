@@ -39,6 +39,7 @@ func TestGoldenSamples(t *testing.T) {
 		Code: api.CodeTooManySiblings, Detail: "why", Outcome: api.NotApplied, N: 5, Required: 3, Acked: 2, Durable: 1,
 		Context: &context, RetryAfter: time.Second, Replicas: replicas,
 	}
+	proposal := &openProposal{object: []byte("o"), votes: 1, isChange: true}
 	declined := forwardResponse{kind: forwardDeclined, failure: &request.Error{}, leader: register.Promise{Ballot: 1, Nonce: 2, Leader: "n"}}
 
 	golden.Check(t,
@@ -65,6 +66,11 @@ func TestGoldenSamples(t *testing.T) {
 		}),
 		golden.Wire("batch", forwardedBatch{writes: []forwardedWrite{put}}),
 		golden.Wire("done", done),
+		golden.Wire("put with a vote", forwardedWrite{key: key, value: value, options: WriteOptions{
+			register: registerOptions{offer: &voteOffer{time: 7, promise: declined.leader, counter: 3}},
+		}}),
+		golden.Wire("done with a proposal", forwardResponse{kind: forwardDone, result: done.result, proposal: proposal}),
+		golden.Wire("failed with a proposal", forwardResponse{kind: forwardFailed, failure: failure, proposal: proposal}),
 		golden.Wire("failed", forwardResponse{kind: forwardFailed, failure: failure}),
 		golden.Wire("unable", forwardResponse{kind: forwardUnable, failure: &request.Error{}}),
 		golden.Wire("declined", declined),

@@ -72,7 +72,17 @@ func (l *Linearizable) routeToLeader(ctx context.Context, p *writePlan) (WriteRe
 			break
 		}
 
+		askedAt := time.Now()
 		response := f.askToLead(ctx, candidate, worstAllowedRole, known.Ballot)
+		if response.proposal != nil {
+			isChosen, e := f.completeProposal(ctx, &response, time.Since(askedAt))
+			if e != nil {
+				return WriteResult{}, e
+			}
+			if !isChosen {
+				continue
+			}
+		}
 		switch {
 		case f.hasLostItsPlace(ctx, &response):
 			f.lastErr = response.failure

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"errors"
 	"context"
 	"maps"
 	"math"
@@ -91,6 +92,7 @@ func TestForgottenPromiseOfLeader(t *testing.T) {
 			f.dropRequest = class == "write" && (to == owners[2].id || from == owners[2].id)
 			return f
 		})
+		owners[2].store.set(func() { owners[2].store.mergeErr = errors.New("no vote for what it forwards") })
 		time.Sleep(2 * confirmationTime)
 		for i, n := range owners {
 			_, err := n.coordinator.Put(t.Context(), key, text("two"), WriteOptions{})

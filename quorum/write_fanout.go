@@ -69,6 +69,12 @@ type fanOut struct {
 	endsIfPreempted bool
 
 	dropsLargeVersion bool // see write
+
+	// forwarder, unless empty, is the owner that adds the last vote itself, when it gets the response.
+	forwarder tally.Set
+
+	// omitted is forwarder if it gets the object only with the response, and otherwise empty.
+	omitted tally.Set
 }
 
 // The states of a fanOut. The request and the store's goroutine race for the transitions out of
@@ -89,10 +95,13 @@ var errRingChanged = errors.New("the ring has changed")
 // updateFunc creates the new object of a key from the stored one. See replica.Local.Overwrite.
 type updateFunc = func(stored vclock.Object, timestampFloor uint64) (vclock.Object, error)
 
-// roundResult is the result of a round that has reached its quorum.
+// roundResult is the result of a round that has reached its quorum, or lacks only fanOut.forwarder.
 type roundResult struct {
 	receipt api.Receipt
 	hadMore tally.Set // see fanOut; the indexes are those of write.target
+
+	// votes, unless empty, are the durable replicas of a round whose object the forwarder still has to store.
+	votes tally.Set
 }
 
 // initFanOut initializes a zero fanOut for the current target.
@@ -184,7 +193,7 @@ func (w *write) awaitQuorum(ctx context.Context, f *fanOut) (roundResult, *reque
 		f.drainReplies()
 		f.storeHints(ctx)
 		w.object = f.object
-		if f.tally.Verdict() == tally.Won || f.isPreemptedProposal() || ctx.Err() != nil {
+		if f.tally.Verdict() == tally.Won || f.isPreemptedProposal() || f.lacksOnlyForwarder() || ctx.Err() != nil {
 			return ringConflict{}
 		}
 		return f.ringConflict()
@@ -193,8 +202,10 @@ func (w *write) awaitQuorum(ctx context.Context, f *fanOut) (roundResult, *reque
 	switch {
 	case localErr != nil:
 		return roundResult{}, localErr
-	case f.tally.Verdict() == tally.Won:
+	case f.tally.Verdict() == tally.Won && f.omitted == 0:
 		return roundResult{receipt: f.receipt(w.options.FullReceipt), hadMore: f.hadMore}, nil
+	case f.lacksOnlyForwarder():
+		return roundResult{receipt: f.receipt(false), votes: f.tally.Durable}, nil
 	case f.isPreemptedProposal() && ctx.Err() == nil:
 		e := f.quorumError(nil)
 		e.Retry = request.RetryWithNewBallot
@@ -263,7 +274,12 @@ func (f *fanOut) isDecided() bool {
 	if f.state.Load() != stateSent {
 		return false
 	}
-	return f.localErr != nil || f.tally.Verdict() != tally.Pending || f.isPreemptedProposal()
+	return f.localErr != nil || f.tally.Verdict() != tally.Pending || f.isPreemptedProposal() || f.lacksOnlyForwarder()
+}
+
+// lacksOnlyForwarder reports whether there is a forwarder, and the round has a quorum with its vote.
+func (f *fanOut) lacksOnlyForwarder() bool {
+	return f.forwarder&^f.tally.Failed != 0 && f.tally.Shortfall(f.tally.Durable|f.forwarder) == 0
 }
 
 func (f *fanOut) isPreemptedProposal() bool { return f.endsIfPreempted && f.refusedAsStale }
@@ -329,7 +345,7 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 	}
 	ctx := context.Context(deadlineContext{f.deadline}) // converted once, which saves allocations
 	for i := range t.replicas {
-		if i == t.self {
+		if i == t.self || f.omitted.Has(i) {
 			continue
 		}
 		// A pending owner that is still receiving data need not sync. It syncs everything before any

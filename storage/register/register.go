@@ -285,6 +285,18 @@ type ChangeMark struct {
 	revision uint64
 }
 
+// LastChange returns the mark of the latest change that a register includes, or the zero mark.
+func LastChange(object vclock.Object) ChangeMark {
+	if len(object.Siblings) == 0 {
+		return ChangeMark{}
+	}
+	meta, err := metadataOf(&object.Siblings[0])
+	if err != nil || len(meta.marks) == 0 {
+		return ChangeMark{}
+	}
+	return meta.marks[0]
+}
+
 // IncludesChange reports whether a register includes a change that a leader proposed before it was
 // preempted. If it does not, it never will, once a version later than object is committed. certain is
 // false if too many leaders have changed the register since.
