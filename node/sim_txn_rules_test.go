@@ -284,6 +284,7 @@ func (r *txnRules) leaveUnreleased(req txn.Request) {
 	_, err := r.transact(req, time.Second)
 	if r.node(0).buckets.Get(r.key("x").Bucket).Index == "" {
 		require.NoError(r.t, err)
+		time.Sleep(time.Second) // the releases fail
 	} else {
 		require.ErrorContains(r.t, err, "has committed")
 	}
@@ -523,6 +524,7 @@ func TestTxnIdempotencyKey(t *testing.T) {
 		})
 		time.AfterFunc(time.Second, func() {
 			retry = r.transactElsewhere(req)
+			time.Sleep(100 * time.Millisecond) // it releases its keys
 			close(overtaken)
 		})
 		original := r.mustTransact(req)
