@@ -21,7 +21,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/poll"
 )
 
-var otherBuild = flag.String("other-build", "", "absolute path of the rondo program with which TestComparedWithBuild compares this one")
+var otherBuild = flag.String("other-build", "", "absolute path of the rondo program with which to compare this one")
 
 const (
 	smallValueKeys = 30_000

@@ -215,7 +215,9 @@ func (c *itemClient) sendNative(method, path, body, ifMatch string) (etag string
 	if err != nil {
 		return "", err
 	}
-	request.SetBasicAuth(c.user.User, c.user.Password)
+	if c.user.User != "" {
+		request.SetBasicAuth(c.user.User, c.user.Password)
+	}
 	if body != "" {
 		request.Header.Set("Content-Type", "application/json")
 	}
