@@ -273,7 +273,7 @@ faults: ## kills, partitions, full disks, power loss, proxies; needs root, ip, t
 .PHONY: upgrade-test
 upgrade-test: RONDO_EFFORT = nightly
 upgrade-test: ## a rolling upgrade from the previous release, under load; needs curl and the Git history
-	$(SYSTEM_TEST) -run '^TestUpgradeFromPreviousRelease$$' ./internal/test/e2e
+	$(SYSTEM_TEST) -run '^Test(UpgradeFromPreviousRelease|KillsDuringUpgrade)$$' ./internal/test/e2e
 
 .PHONY: burst
 burst: ## bursts and sustained loads on nodes with little memory; needs root. BURSTFLAGS=-cells=cut runs more, RONDO_EFFORT=nightly the whole table
