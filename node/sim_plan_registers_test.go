@@ -34,6 +34,7 @@ func TestRegisterFaults(t *testing.T) {
 			if r.failure() != "" {
 				require.Fail(t, explain(t, seed, script, r))
 			}
+			t.Logf("%v of virtual time; %v", r.virtual.Round(time.Second), r.result.Report)
 			mu.Lock()
 			defer mu.Unlock()
 			seen.add(r.seen)

@@ -14,11 +14,15 @@ import (
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/quorum/txn"
 )
 
 // tripGroups is the number of key groups that the requests of a mean visit in turn. It shares no factor with
 // the sizes of the clusters, so every node takes one request for every group, whoever leads it.
 const tripGroups = 32
+
+// groupIdleTime is the least time between two visits of a group. The nodes are not idle meanwhile.
+const groupIdleTime = 2 * time.Second
 
 // The most work that all of three nodes do for a transaction of two puts with an idempotency key.
 const (
@@ -43,6 +47,7 @@ func testMeanRoundTrips(t *testing.T) {
 					limit, err := strconv.ParseFloat(row[column], 64)
 					require.NoError(t, err)
 					require.Contains(t, meanOperations, row[0])
+					m.createSlots()
 					mean := m.meanTrips(meanOperations[row[0]])
 					t.Logf("%s: %.2f", row[0], mean)
 					assert.GreaterOrEqual(t, mean, 1.0, row[0])
@@ -114,7 +119,7 @@ type meanTest struct {
 	clients   []*client.Client // one for each node
 	revisions map[int]string
 	locks     map[int]*client.Lock
-	tokens    int // idempotency keys used so far
+	tokens    int // idempotency keys tried so far
 }
 
 func newMeanTest(a *apiTest, nodes int) *meanTest {
@@ -132,7 +137,7 @@ func newMeanTest(a *apiTest, nodes int) *meanTest {
 	// Every partition elects a leader, also those that only idempotency keys will use.
 	a.ok("n1", http.MethodPut, "buckets/everywhere", linearizableSettings)
 	a.ok("n1", http.MethodPost, "kv/everywhere", jsonArray(`{"put":"k%d","value":1}`, manyKeys))
-	m.meanTrips((*meanTest).transactWithToken) // creates the keys and the slots
+	m.meanTrips((*meanTest).transactWithToken) // creates the keys
 	return m
 }
 
@@ -152,12 +157,19 @@ func (m *meanTest) nodeFor(i int) string { return m.s.hosts[i%len(m.s.hosts)].na
 func (m *meanTest) meanTrips(send func(m *meanTest, i int)) float64 {
 	var trips time.Duration
 	for i := range m.requests() {
-		time.Sleep(tripTime)
 		began := time.Now()
 		send(m, i)
 		trips += time.Since(began).Round(tripTime) / tripTime
+		time.Sleep(time.Until(began.Add(groupIdleTime / tripGroups)))
 	}
 	return float64(trips) / float64(m.requests())
+}
+
+// createSlots sends a transaction through each node, which drops its slot after a few seconds without one.
+func (m *meanTest) createSlots() {
+	for i := range m.s.hosts {
+		m.transact(i)
+	}
 }
 
 // sumOfMetric adds up all series of a metric on all nodes.
@@ -197,12 +209,20 @@ func (m *meanTest) transact(i int, header ...string) {
 	m.ok(m.nodeFor(i), http.MethodPost, "txn", fmt.Sprintf(format, groupedKey(i, "from"), groupedKey(i+tripGroups/2, "to")), header...)
 }
 
-func (m *meanTest) newToken() string {
-	m.tokens++
-	return fmt.Sprint("token", m.tokens)
+// newToken returns an unused idempotency key. Those of one group share a partition, like its keys, so that
+// the means do not depend on luck.
+func (m *meanTest) newToken(i int) string {
+	layout := m.s.newestRing()
+	for {
+		m.tokens++
+		token := txn.Token{Name: fmt.Sprint("token", m.tokens)}
+		if layout.Partition(token.Key(3).Token) == i%tripGroups {
+			return token.Name
+		}
+	}
 }
 
-func (m *meanTest) transactWithToken(i int) { m.transact(i, "Idempotency-Key", m.newToken()) }
+func (m *meanTest) transactWithToken(i int) { m.transact(i, "Idempotency-Key", m.newToken(i)) }
 
 func (m *meanTest) writeItem(i int, operation, fields string) {
 	m.onTableOK(m.nodeFor(i), operation, fields)
@@ -211,7 +231,7 @@ func (m *meanTest) writeItem(i int, operation, fields string) {
 // transactItems updates items of two partition keys.
 func (m *meanTest) transactItems(i int) {
 	const format = `{"ClientRequestToken":%q,"TransactItems":[{"Update":{"TableName":"items",%s}},{"Update":{"TableName":"items",%s}}]}`
-	body := fmt.Sprintf(format, m.newToken(), addToItem+groupedItem(i, "a"), addToItem+groupedItem((i+tripGroups/2)%m.requests(), "b"))
+	body := fmt.Sprintf(format, m.newToken(i), addToItem+groupedItem(i, "a"), addToItem+groupedItem((i+tripGroups/2)%m.requests(), "b"))
 	response := m.callPath(m.nodeFor(i), http.MethodPost, "/", body, "X-Amz-Target", "DynamoDB_20120810.TransactWriteItems")
 	require.Equal(m.t, http.StatusOK, response.Status, response.Body)
 }
