@@ -26,7 +26,7 @@ const groupIdleTime = 2 * time.Second
 
 // The most work that all of three nodes do for a transaction of two puts with an idempotency key.
 const (
-	maxTxnPeerCalls  = 25
+	maxTxnPeerCalls  = 16
 	maxTxnFsyncWaits = 21
 )
 
