@@ -62,7 +62,7 @@ func registerPlan(seed uint64) []string {
 		options += pick(p.random, " timeout=300ms", " timeout=700ms", "")
 	}
 	p.add("slow-disk all %v", pick(p.random, time.Millisecond, 3*time.Millisecond, 10*time.Millisecond))
-	p.add("load clients=4 txns=5 pace=%dms keys=%d seed=%d work=linearizable%s", 15+p.random.IntN(40), 1+p.random.IntN(3), seed, options)
+	p.add("load clients=4 txns=5 pace=%dms keys=%d seed=%d work=linearizable%s", 25+p.random.IntN(40), 1+p.random.IntN(3), seed, options)
 	p.add("wait 500ms")
 
 	for i := range 3 + p.random.IntN(2) {
