@@ -242,6 +242,11 @@ func (s *memStore) BucketsWithValues(context.Context) (buckets []string, _ error
 func (s *memStore) HadKeys(bucket string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for key := range s.objects {
+		if key.Bucket == bucket {
+			return true, nil
+		}
+	}
 	return s.held[bucket], nil
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/vclock"
 )
 
 const (
@@ -160,10 +159,8 @@ func (c *Coordinator) HasEverStoredBucket(ctx context.Context, bucketID string) 
 		return false, err
 	}
 
-	partitions := make([]int, layout.Partitions())
 	n := c.config.Buckets.Get(bucketID).N
-	for p := range partitions {
-		partitions[p] = p
+	for p := range layout.Partitions() {
 		if !layout.Owns(c.self, p, n) {
 			continue
 		}
@@ -171,15 +168,5 @@ func (c *Coordinator) HasEverStoredBucket(ctx context.Context, bucketID string) 
 			return false, err
 		}
 	}
-
-	found := false
-	err := c.store.List(bucketID, "", partitions, 0, "", func(int, string, vclock.State) bool {
-		found = true
-		return false
-	})
-	if err != nil || found {
-		return found, err
-	}
-	// HadKeys must come second, because a key may be garbage collected between the two calls.
 	return c.store.HadKeys(bucketID)
 }

@@ -22,16 +22,34 @@ func putHadKeysMarker(batch *leveldb.Batch, bucket string) {
 	batch.Put(record.MetadataKey(record.MetaHadKeys+bucket), []byte{record.HadKeysVersion})
 }
 
-// HadKeys reports whether this store has ever held a key of the bucket that List does not show: one
-// that was deleted, garbage collected or evicted, or stored in a hint for another node.
+// HadKeys reports whether this store holds or has ever held a key of the bucket, even in a hint for another node.
+// It bypasses the scan cache, which would then follow every write to a new bucket.
 func (l *ListingIndex) HadKeys(bucket string) (bool, error) {
 	if !l.db.refs.acquire() {
 		return false, ErrClosed
 	}
 	defer l.db.refs.release()
 
+	for partition := range l.groups.partitions {
+		found, err := hasListingEntry(l.db.DB, partition, bucket)
+		if err != nil {
+			return false, l.db.wrapAndReportReadError(err)
+		}
+		if found {
+			return true, nil
+		}
+	}
+	// This must come second, because a key may be garbage collected meanwhile.
 	value, err := l.db.readMetadata(record.MetaHadKeys+bucket, 1)
 	return value != nil, wrapError("check for former keys", err)
+}
+
+// hasListingEntry reports whether a key of a bucket has a value in a partition. See database.scanIndex for why each
+// partition has its own iterator.
+func hasListingEntry(reader dbReader, partition int, bucket string) (bool, error) {
+	iter := newUncachedIterator(reader, record.ListingRange(partition, bucket))
+	defer iter.Release()
+	return iter.First(), iter.Error()
 }
 
 // Buckets returns the sorted names of at most limit buckets of which this store holds or has held

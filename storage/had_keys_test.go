@@ -18,15 +18,9 @@ import (
 // forgotten reports whether nothing is known of a bucket: neither a key nor that there was one.
 func forgotten(t testing.TB, s *Store, bucket string) bool {
 	t.Helper()
-	listed := false
-	err := s.Listing().List(bucket, "", allPartitions(), -1, "", func(int, string, vclock.State) bool {
-		listed = true
-		return false
-	})
-	require.NoError(t, err)
 	held, err := s.Listing().HadKeys(bucket)
 	require.NoError(t, err)
-	return !listed && !held
+	return !held
 }
 
 // However the last key of a bucket is removed, the store remembers that there was one, even after a
@@ -44,10 +38,12 @@ func TestHadKeys(t *testing.T) {
 		update(t, s, key, vclock.Sibling{Value: []byte("v")})
 	}
 	for _, key := range all[1:] {
-		held, err := s.Listing().HadKeys(key.Bucket)
+		require.False(t, forgotten(t, s, key.Bucket), "bucket %q has a value", key.Bucket)
+		marker, err := s.db.readMetadata(record.MetaHadKeys+key.Bucket, 1)
 		require.NoError(t, err, "bucket %q", key.Bucket)
-		require.False(t, held, "bucket %q still has its value", key.Bucket)
+		require.Nil(t, marker, "bucket %q still has its value", key.Bucket)
 	}
+	require.Zero(t, s.db.scans.bytes, "HadKeys has filled the scan cache")
 
 	collect(t, s, groupOf(s, collected), 10)
 	_, digest, err := s.Get(forgot)

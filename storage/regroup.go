@@ -118,11 +118,8 @@ func (m *MerkleTrees) partitionsWithBucket(reader dbReader, bucket string) (part
 		if !m.groups.rebuilt[partition].Load() && partition != m.rebuildingLeavesOf {
 			continue
 		}
-		// See database.scanIndex for why each partition has its own iterator.
-		iter := newUncachedIterator(reader, record.ListingRange(partition, bucket))
-		found := iter.First()
-		err = errors.Join(err, iter.Error())
-		iter.Release()
+		found, readErr := hasListingEntry(reader, partition, bucket)
+		err = errors.Join(err, readErr)
 		if hadKeys != nil || found || err != nil {
 			partitions = append(partitions, partition)
 		}

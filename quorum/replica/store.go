@@ -101,8 +101,7 @@ type Local interface {
 	// HintedSize returns about how many bytes MergedHintedObject would read, or 0 if they are few. It never blocks.
 	HintedSize(key ring.Key) int
 
-	// HadKeys reports whether the bucket once had a key of which the store no longer has a record, or
-	// which it has kept for another node.
+	// HadKeys reports whether the store holds or has ever held a key of the bucket, even for another node.
 	HadKeys(bucket string) (bool, error)
 
 	// Healthy returns nil while the store works. This method and those below are called for every
