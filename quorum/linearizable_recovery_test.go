@@ -1,8 +1,8 @@
 package quorum
 
 import (
-	"errors"
 	"context"
+	"errors"
 	"maps"
 	"math"
 	"slices"

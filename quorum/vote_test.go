@@ -51,10 +51,22 @@ func (v *votingOwners) isolate(n *memNode) {
 	})
 }
 
+// oneWay is the delay of each message after delayAll.
+const oneWay = 10 * time.Millisecond
+
+func (v *votingOwners) delayAll() {
+	v.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{delay: oneWay, back: oneWay} })
+}
+
+func (v *votingOwners) dropLeadersWrites() {
+	v.setFates(func(from, _ ring.NodeID, class string) fate {
+		return fate{dropRequest: from == v.leader.id && class == "write"}
+	})
+}
+
 func TestForwardedWriteTakesOneRoundTrip(t *testing.T) {
 	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
-		const oneWay = 10 * time.Millisecond
-		v.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{delay: oneWay, back: oneWay} })
+		v.delayAll()
 		for _, key := range []ring.Key{v.key, v.neighbor} {
 			start := time.Now()
 			result, err := v.forwarder.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
@@ -65,28 +77,157 @@ func TestForwardedWriteTakesOneRoundTrip(t *testing.T) {
 	})
 }
 
-// The forwarder's promise spares no prepare phase if the leader has missed a version.
-func TestForwarderIsAheadOfTheLeader(t *testing.T) {
-	for name, isForwarderCurrent := range map[string]bool{"it has the version": true, "it cannot promise": false} {
+// A write that the forwarder cannot vote for takes a forward and an accept.
+func TestWhenTheForwarderDoesNotVote(t *testing.T) {
+	for name, arrange := range map[string]func(*testing.T, *votingOwners){
+		"a member has an old protocol": func(_ *testing.T, v *votingOwners) {
+			v.forwarder.start(Config{CheckProtocol: func(int) error { return errors.New("too old") }})
+		},
+		"its ring is older": func(t *testing.T, v *votingOwners) {
+			newer, err := v.leader.membership.Layout().BumpVersion()
+			require.NoError(t, err)
+			v.adopt(newer, v.leader, v.third)
+			mustWrite(t, v.leader, v.key, object(`{"a":0}`), WriteOptions{})
+		},
+		"the leader's time is behind": func(_ *testing.T, v *votingOwners) {
+			v.forwarder.start(Config{Now: func() time.Time { return time.Now().Add(time.Hour) }})
+		},
+	} {
 		t.Run(name, func(t *testing.T) {
 			withVotingOwners(t, func(t *testing.T, v *votingOwners) {
-				v.isolate(v.leader)
-				_, e := takeOver(t.Context(), v.third, v.key, patch(`{"a":{"$add":1}}`), WriteOptions{})
-				require.Nil(t, e)
-				time.Sleep(time.Minute)
-				v.isolate(nil)
-				_, e = takeOver(t.Context(), v.leader, v.neighbor, object(`{}`), WriteOptions{})
-				require.Nil(t, e)
-				time.Sleep(100 * time.Millisecond)
-				if !isForwarderCurrent {
-					v.forwarder.store.set(func() { v.forwarder.store.getErr = errors.New("unreadable") })
-				}
+				arrange(t, v)
+				v.delayAll()
+				start := time.Now()
+				require.NoError(t, v.add())
+				assert.GreaterOrEqual(t, time.Since(start), 4*oneWay)
+				allShow(t, v.cluster, v.key, `{"a":1}`)
+			})
+		})
+	}
+}
+
+func TestIdleGroupNeedsNoPrepare(t *testing.T) {
+	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+		busy := v.key
+		for i := 0; v.owners(busy)[0] != v.leader || v.layout.Partition(busy.Token) == v.layout.Partition(v.key.Token); i++ {
+			busy = ring.NewKey(v.key.Bucket, fmt.Sprint("busy", i))
+		}
+		time.Sleep(time.Minute)
+		mustWrite(t, v.leader, busy, text("v"), WriteOptions{})
+
+		v.delayAll()
+		start := time.Now()
+		mustWrite(t, v.leader, v.key, text("v"), WriteOptions{})
+		assert.Less(t, time.Since(start), 3*oneWay)
+	})
+}
+
+// A leader that has lost contact prepares first, so that it can say that nothing was written.
+func TestIsolatedLeaderProposesNothing(t *testing.T) {
+	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+		v.isolate(v.leader)
+		time.Sleep(confirmationTime)
+		_, e := takeOver(t.Context(), v.leader, v.key, text("v"), WriteOptions{})
+		require.NotNil(t, e)
+		assert.Equal(t, api.NotApplied, e.Outcome)
+	})
+}
+
+// addWithoutLeader has the other two owners add 1 to a key. The leader then gets a new ballot through another key.
+func (v *votingOwners) addWithoutLeader(t *testing.T, key, other ring.Key) {
+	v.isolate(v.leader)
+	_, e := takeOver(t.Context(), v.third, key, patch(`{"a":{"$add":1}}`), WriteOptions{})
+	require.Nil(t, e)
+	v.isolate(nil)
+	_, e = takeOver(t.Context(), v.leader, other, object(`{}`), WriteOptions{})
+	require.Nil(t, e)
+	time.Sleep(100 * time.Millisecond)
+}
+
+// The forwarder's promise spares no prepare phase if the leader has missed a version.
+func TestForwarderIsAheadOfTheLeader(t *testing.T) {
+	for name, arrange := range map[string]func(*votingOwners){
+		"it has the version": func(*votingOwners) {},
+		"it cannot read":     func(v *votingOwners) { v.forwarder.store.getErr = errors.New("unreadable") },
+		"it has just promised a higher ballot": func(v *votingOwners) {
+			for group, promise := range v.forwarder.store.promises {
+				promise.Ballot++
+				v.forwarder.store.promises[group] = promise
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+				v.addWithoutLeader(t, v.key, v.neighbor)
+				v.forwarder.store.set(func() { arrange(v) })
 				require.NoError(t, v.add())
 				v.forwarder.store.set(func() { v.forwarder.store.getErr = nil })
 				allShow(t, v.cluster, v.key, `{"a":2}`)
 			})
 		})
 	}
+}
+
+// A promise says nothing about the versions of later ballots, even if the same node leads again.
+func TestOfferOfAnEarlierBallot(t *testing.T) {
+	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+		v.key, v.neighbor = v.neighbor, v.key // the key is new, so the offer has a promise
+		v.setFates(func(_, _ ring.NodeID, class string) fate {
+			if class == "coordinate" {
+				return fate{delay: 300 * time.Millisecond}
+			}
+			return fate{}
+		})
+		added := make(chan error)
+		go func() { added <- v.add() }()
+		synctest.Wait()
+
+		v.addWithoutLeader(t, v.key, v.neighbor)
+		require.NoError(t, <-added)
+		allShow(t, v.cluster, v.key, `{"a":2}`)
+	})
+}
+
+// The forwarder stores the proposal if the leader's own message is lost. So the write survives the leader.
+func TestVoteWithoutTheLeadersMessage(t *testing.T) {
+	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+		v.dropLeadersWrites()
+		require.NoError(t, v.add())
+		v.away(true, v.leader)
+		assert.Equal(t, []string{`{"a":1}`}, shownBy(t, v.third, v.key))
+	})
+}
+
+// A condition may fail because of a version that only the leader has. That version must then be chosen.
+func TestFailedConditionNeedsTheVote(t *testing.T) {
+	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+		v.dropLeadersWrites()
+		_, e := takeOver(t.Context(), v.leader, v.neighbor, text("first"), WriteOptions{})
+		require.NotNil(t, e)
+
+		_, err := v.forwarder.coordinator.Put(t.Context(), v.neighbor, text("second"), WriteOptions{EmptyContext: true})
+		errorOf(t, err, api.CodePreconditionFailed)
+		v.away(true, v.leader)
+		assert.Equal(t, []string{"first"}, shownBy(t, v.third, v.neighbor))
+	})
+}
+
+// The leader does not learn of the forwarder's vote, so it cannot answer reads with such a proposal.
+func TestOpenProposalAnswersNoReads(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		read := make(chan error)
+		go func() {
+			_, err := k.leader.Get(t.Context(), k.key, ReadOptions{})
+			read <- err
+		}()
+		synctest.Wait()
+
+		k.setFates(func(from, _ ring.NodeID, _ string) fate {
+			return fate{dropRequest: from == k.leader.self, dropReply: true}
+		})
+		assert.NotNil(t, k.registers.Release(t.Context(), k.key, k.holder.Txn, nil))
+		assert.Error(t, <-read)
+	})
 }
 
 // Without the third owner, a write needs both disks.
