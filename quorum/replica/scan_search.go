@@ -99,6 +99,9 @@ func searchEntry(entry string, valueSize int) ScanEntry {
 // findLockedKeys reports the index as incomplete while it may lack an acknowledged transaction, and has those locks
 // resolved. That happens only to transactions that began before their coordinator knew of the index.
 func (s *scanner) findLockedKeys() error {
+	if !s.bucket.Linearizable {
+		return nil
+	}
 	return s.findMarkedKeys(fields.LockedRange, func(name string) {
 		s.response.Building = true
 		s.replica.config.Repropose(s.bucket.PlaceKey(s.layout, s.req.Bucket, name))
