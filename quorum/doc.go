@@ -52,6 +52,7 @@
 //  1. A write is routed to the leader of the key's replica group (leader.go).
 //  2. The leader runs the prepare phase, unless it can skip it (write_linearizable.go, ballots.go).
 //  3. The accept phase is the fan-out of an ordinary write, to a majority.
+//  4. An owner that has forwarded the write can supply the second promise and the second vote (vote*.go).
 //
 // A read is an ordinary majority read whose read repair completes an unfinished write. It goes
 // through the leader only if that repair is refused, the value has expired, or a transaction has locked
@@ -72,6 +73,7 @@
 //	read_memory.go              reserves memory before replicas return objects
 //	write_memory.go             reserves memory for the copies of writes, and for the objects that they replace
 //	disk_work.go                limits the work that waits for the local disk
+//	disk_groups.go              small writes of registers share a batch of the store
 //	forward_messages.go         the encoding of forwarded writes and their results
 //	calls.go                    single messages to replicas
 //	receipt.go, *errors.go      receipts and error messages
