@@ -54,6 +54,8 @@ type memStore struct {
 	syncs      atomic.Int64
 	background sync.WaitGroup
 
+	sickAfterSync bool // syncErr becomes sickErr, as in the real store
+
 	beforeScan func() // called by List, Range and Find, unless it is nil
 
 	large          []ring.Key // ReadSize reports 16 MiB for these, and Get takes time
@@ -402,8 +404,8 @@ func (s *memStore) Overwrite(key ring.Key, _ storage.Overwriter, fn func(old vcl
 func (s *memStore) Sync(done func(error)) {
 	s.mu.Lock()
 	delay, err := s.syncDelay, s.syncErr
-	if err != nil {
-		s.sickErr = err // as in the real store
+	if s.sickAfterSync {
+		s.sickErr = err
 	}
 	s.mu.Unlock()
 	s.syncs.Add(1)

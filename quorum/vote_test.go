@@ -230,19 +230,24 @@ func TestOpenProposalAnswersNoReads(t *testing.T) {
 	})
 }
 
-// Without the third owner, a write needs both disks.
+// Without the third owner, a write needs both disks, whichever message brings it to the forwarder.
 func TestForwardedWriteNeedsTwoDisks(t *testing.T) {
-	for name, failing := range map[string]func(*votingOwners) *memNode{
-		"leader":    func(v *votingOwners) *memNode { return v.leader },
-		"forwarder": func(v *votingOwners) *memNode { return v.forwarder },
+	for name, test := range map[string]struct {
+		failing     int // the index of the owner
+		dropsWrites bool
+	}{
+		"leader":                       {failing: 0},
+		"forwarder":                    {failing: 1},
+		"forwarder, from the response": {failing: 1, dropsWrites: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withVotingOwners(t, func(t *testing.T, v *votingOwners) {
-				v.setFates(func(from, to ring.NodeID, _ string) fate {
-					return fate{delay: time.Millisecond, back: time.Millisecond, dropRequest: from == v.third.id || to == v.third.id}
+				v.setFates(func(from, to ring.NodeID, class string) fate {
+					isLost := from == v.third.id || to == v.third.id || test.dropsWrites && class == "write"
+					return fate{delay: time.Millisecond, back: time.Millisecond, dropRequest: isLost}
 				})
-				store := failing(v).store
-				store.set(func() { store.syncErr = errors.New("no fsync") })
+				store := v.owners(v.key)[test.failing].store
+				store.set(func() { store.syncErr, store.sickAfterSync = errors.New("no fsync"), true })
 				var e *request.Error
 				require.ErrorAs(t, v.add(), &e)
 				assert.Equal(t, api.Unknown, e.Outcome)
