@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -495,5 +496,34 @@ func TestTxnIdempotencyKeyMayHaveQuotes(t *testing.T) {
 			a.ok("n1", http.MethodPost, "txn", txnOnKeys(api.TxnPatch, []int{0}), "Idempotency-Key", key)
 		}
 		a.wantValue("n1", "kv/b/0", `{"n":1}`)
+	})
+}
+
+// With a fast network, the fsyncs of the lock, the commit and the release limit a busy key. Those of the leader
+// and the forwarder must overlap, or else a commit would take four.
+func TestBusyKeyWaitsForThreeFsyncs(t *testing.T) {
+	const (
+		fsync    = 10 * time.Millisecond
+		duration = 600 * fsync
+	)
+	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
+		a.do(fmt.Sprint("slow-disk all ", fsync))
+		end := time.Now().Add(duration)
+		var commits atomic.Int64
+		var clients sync.WaitGroup
+		for i := range 15 {
+			clients.Go(func() {
+				body := fmt.Sprintf(`[{"bucket":"b","patch":"hot","value":{"n":{"$add":1}}},{"bucket":"b","put":"own%d","value":1}]`, i)
+				for turn := i; time.Now().Before(end); turn++ {
+					response := a.call(fmt.Sprint("n", 1+turn%3), http.MethodPost, "txn", body)
+					if response.Status == http.StatusOK && time.Now().Before(end) {
+						commits.Add(1)
+					}
+				}
+			})
+		}
+		clients.Wait()
+		t.Logf("%d commits in the time of %d fsyncs", commits.Load(), duration/fsync)
+		assert.Less(t, float64(duration/fsync)/float64(commits.Load()), 3.7, "fsyncs for each commit")
 	})
 }

@@ -158,8 +158,9 @@ func (p *proposer) involveForwarder(f *fanOut, object vclock.Object) {
 		return
 	}
 	f.forwarder = p.forwarder
-	// Sending the object twice lets both disks sync it at the same time. A transaction saves the work instead.
-	if p.options.register.step != nil && !p.target.isMultiRegion() {
+	// Sending the object twice lets both disks sync it at the same time. A transaction saves the work instead,
+	// unless other writes are waiting for its key.
+	if p.options.register.step != nil && !p.target.isMultiRegion() && p.c.linearizable.lockQueues.countWriters(p.key) == 0 {
 		f.omitted = f.forwarder
 	}
 }
