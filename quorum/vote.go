@@ -39,17 +39,18 @@ func (f *forwarding) completeProposal(ctx context.Context, response *forwardResp
 	}
 
 	f.hasFailedToVote = true
-	if !proposal.isChange && f.plan.options.register.step == nil {
-		return false, nil
+	if proposal.isChange {
+		sent := version.Proposals{Sent: []register.Result{{Applied: register.LastChange(object)}}, LastBallot: register.BallotOf(object)}
+		chosen, receipt, e := f.c.linearizable.findChosen(ctx, f.plan.target.key, &sent)
+		if e == nil || !f.idempotent {
+			result.Receipt = receipt
+			return chosen != nil, e
+		}
 	}
-	if f.idempotent {
+	if proposal.isChange || f.plan.options.register.step != nil {
 		f.unknownErr = &request.Error{Code: api.CodeQuorumTimeout, Outcome: api.Unknown, Detail: "too few replicas have confirmed the write: the write may still take effect"}
-		return false, nil
 	}
-	sent := version.Proposals{Sent: []register.Result{{Applied: register.LastChange(object)}}, LastBallot: register.BallotOf(object)}
-	chosen, receipt, e := f.c.linearizable.findChosen(ctx, f.plan.target.key, &sent)
-	result.Receipt = receipt
-	return chosen != nil, e
+	return false, nil
 }
 
 // collectLastVote has this node's replica accept a proposal, and returns the votes once they are a quorum. After a

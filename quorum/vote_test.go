@@ -289,3 +289,30 @@ func TestFailedVoteAppliesOnce(t *testing.T) {
 		allShow(t, v.cluster, v.key, `{"a":1}`)
 	})
 }
+
+// A rival creates the key while the write is on its way to a leader that does not know that it was deposed.
+func TestLostProposalFailsItsCondition(t *testing.T) {
+	for name, id := range map[string]register.ID{"unnamed": {}, "named": named(t, "019b0000-0000-7000-8000-000000000001")} {
+		t.Run(name, func(t *testing.T) {
+			withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+				mustWrite(t, v.leader, v.key, request.Value{Delete: true}, WriteOptions{})
+				v.setFates(func(from, to ring.NodeID, class string) fate {
+					if class == "coordinate" {
+						return fate{delay: 50 * time.Millisecond}
+					}
+					return fate{delay: time.Millisecond, dropRequest: from == v.third.id && to == v.leader.id}
+				})
+				created := make(chan error, 1)
+				go func() {
+					_, err := v.forwarder.coordinator.Put(t.Context(), v.key, text("late"), WriteOptions{EmptyContext: true, ID: id})
+					created <- err
+				}()
+				synctest.Wait()
+
+				_, e := takeOver(t.Context(), v.third, v.key, text("rival"), WriteOptions{EmptyContext: true})
+				require.Nil(t, e)
+				assert.Equal(t, api.NotApplied, errorOf(t, <-created, api.CodePreconditionFailed).Outcome)
+			})
+		})
+	}
+}
