@@ -78,5 +78,19 @@ func (c *Coordinator) performUpdates(group []groupedUpdate) {
 	}
 }
 
+// mergeInGroup passes a write to the local replica. It holds one unit of diskWork until the store has it.
+func (c *Coordinator) mergeInGroup(w message.Write) {
+	if err := c.diskWork.TryAcquire("", 1); err != nil {
+		w.Done(false, err)
+		return
+	}
+	c.merges.add(w)
+}
+
 // performMerges passes a group of writes to the local replica.
-func (c *Coordinator) performMerges(group []message.Write) { c.replica.WriteAll(c.self, group) }
+func (c *Coordinator) performMerges(group []message.Write) {
+	c.replica.WriteAll(c.self, group)
+	for range group {
+		c.diskWork.Release("", 1)
+	}
+}

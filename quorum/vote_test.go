@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
@@ -315,4 +317,25 @@ func TestLostProposalFailsItsCondition(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Requests go on with the third owner, so nothing else limits the votes that they leave behind.
+func TestVotesForAStalledDiskAreLimited(t *testing.T) {
+	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+		v.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{delay: time.Microsecond} })
+		c := v.forwarder.coordinator
+		var waiting atomic.Int64
+		resume := make(chan struct{})
+		defer close(resume)
+		c.merges.perform = func(group []message.Write) {
+			waiting.Add(int64(len(group)))
+			<-resume
+			c.performMerges(group)
+		}
+
+		for range maxDiskWork + 10 {
+			require.Nil(t, c.TxnRegisters().Release(t.Context(), v.key, register.TxnID{N: 3, Slot: "s", Revision: 1}, nil))
+		}
+		assert.EqualValues(t, maxDiskWork, waiting.Load())
+	})
 }
