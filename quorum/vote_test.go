@@ -258,6 +258,28 @@ func TestForwardedWriteNeedsTwoDisks(t *testing.T) {
 	}
 }
 
+// Anti-entropy brings the proposal before the response does, and does not wait for the disk.
+func TestRepairedCopyVotesOnlyAfterItsFsync(t *testing.T) {
+	withVotingOwners(t, func(t *testing.T, v *votingOwners) {
+		const fsyncTime = 10 * oneWay
+		v.setFates(func(_, _ ring.NodeID, class string) fate {
+			return fate{back: oneWay, dropRequest: class == "write"}
+		})
+		store := v.forwarder.store
+		store.set(func() { store.syncDelay = fsyncTime })
+		start := time.Now()
+		added := make(chan error)
+		go func() { added <- v.add() }()
+		synctest.Wait()
+
+		proposal, _, err := v.leader.store.Get(v.key)
+		require.NoError(t, err)
+		require.NoError(t, v.forwarder.coordinator.replica.MergeRepair(v.key, proposal, store.Merge))
+		require.NoError(t, <-added)
+		assert.GreaterOrEqual(t, time.Since(start), fsyncTime)
+	})
+}
+
 func TestOneSlowDiskDelaysNoForwardedLock(t *testing.T) {
 	for i := range 3 {
 		withVotingOwners(t, func(t *testing.T, v *votingOwners) {

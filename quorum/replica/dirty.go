@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // DirtyKeys counts the writes that must be synced to this node's disk and may not be yet. A power
@@ -31,4 +32,14 @@ func (d *DirtyKeys) prefetch(tokens []uint64) {
 
 func (d *DirtyKeys) counter(key ring.Key) *atomic.Int32 {
 	return &d.counts[key.Token%uint64(len(d.counts))]
+}
+
+// MergeRepair calls merge for an object that anti-entropy or a hint has brought. A stored register counts as this
+// replica's vote, so it stays dirty until it is on disk.
+func (r *Replica) MergeRepair(key ring.Key, object []byte, merge func(ring.Key, []byte) error) error {
+	if decoded, err := vclock.DecodeObject(object); err == nil && decoded.IsRegister() { // merge reports the error
+		r.config.Dirty.MarkDirty(key)
+		defer r.store.Sync(func(error) { r.config.Dirty.UnmarkDirty(key) }) // a failed sync makes the store unreadable
+	}
+	return merge(key, object)
 }
