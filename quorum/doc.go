@@ -73,7 +73,7 @@
 //	read_memory.go              reserves memory before replicas return objects
 //	write_memory.go             reserves memory for the copies of writes, and for the objects that they replace
 //	disk_work.go                limits the work that waits for the local disk
-//	disk_groups.go              small writes of registers share a batch of the store
+//	disk_batches.go             small writes of registers share a batch of the store
 //	forward_messages.go         the encoding of forwarded writes and their results
 //	calls.go                    single messages to replicas
 //	receipt.go, *errors.go      receipts and error messages
@@ -82,6 +82,7 @@
 //	bucket_names.go             the buckets that a read quorum of every partition holds
 //	digests.go                  digests of the sectors of the ring, for incremental backups
 //	explain.go                  what each replica stores for a key
+//	write_outcome.go            whether a linearizable write was chosen, and its result
 //	turns.go                    fairness between competing compare-and-sets
 //	txn_registers.go            locks, releases and slots, for package txn
 //	lock_wait.go, lock_queue.go requests that wait for a locked key

@@ -75,7 +75,7 @@ func (l *Linearizable) routeToLeader(ctx context.Context, p *writePlan) (WriteRe
 		askedAt := time.Now()
 		response := f.askToLead(ctx, candidate, worstAllowedRole, known.Ballot)
 		if response.proposal != nil {
-			isChosen, e := f.completeProposal(ctx, &response, time.Since(askedAt))
+			isChosen, e := f.voteOnProposal(ctx, &response, time.Since(askedAt))
 			if e != nil {
 				return WriteResult{}, e
 			}

@@ -19,7 +19,7 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// errIndexBuilding is the reason for excluding a node that has not finished building a field index.
+// errIndexBuilding is the reason for excluding a node whose field index is incomplete.
 var errIndexBuilding = errors.New("its index is still being built")
 
 // partitionScanner scans an index on a read quorum of each of many partitions, with one request per

@@ -18,9 +18,9 @@ import (
 // minVoteWait is the least time for which a forwarder waits for its disk before it asks the other owners.
 const minVoteWait = 10 * time.Millisecond
 
-// completeProposal votes for the proposal of a response. If that fails, it finds out whether the proposal is chosen
+// voteOnProposal votes for the proposal of a response. If that fails, it finds out whether the proposal is chosen
 // anyway. Only then is the response valid. Otherwise the caller must send the write again, unless there is an error.
-func (f *forwarding) completeProposal(ctx context.Context, response *forwardResponse, roundTrip time.Duration) (isChosen bool, _ *request.Error) {
+func (f *forwarding) voteOnProposal(ctx context.Context, response *forwardResponse, roundTrip time.Duration) (isChosen bool, _ *request.Error) {
 	proposal := response.proposal
 	object, err := vclock.DecodeObject(proposal.object)
 	if err != nil {

@@ -29,8 +29,8 @@ const (
 )
 
 // mayAnswerAtCommit reports whether the response to an attempt that begins now need not wait for its releases.
-// Every later request meets the locks, but indexes and change logs change only at the release. This node may not
-// have heard of one yet, so the replicas check that again; see register.Lock.Unawaited.
+// Every later request meets the locks, but indexes and change logs get the new values only at the release. This
+// node may not know of a new index or log yet, so the replicas check that again; see register.Lock.Unawaited.
 func (t *transaction) mayAnswerAtCommit() bool {
 	for _, op := range t.request.Operations {
 		if !op.Writes {
