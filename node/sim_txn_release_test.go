@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
+	"github.com/rondodb/rondo/ring"
 )
 
 // The tests in this file are about transactions that are acknowledged before their keys are released.
@@ -329,6 +331,49 @@ func (w *txnWiretap) delayReleases(delay time.Duration) {
 			time.Sleep(delay)
 		}
 		return m.deliver()
+	})
+}
+
+// A former owner misses the releases, and keeps its locks until it may delete the partition.
+func TestLocksOfAFormerOwnerAreIgnored(t *testing.T) {
+	race.SkipSlow(t)
+	withUnreleasedTxn(t, func(x *unreleasedTxn) {
+		hasSeenJoin := func(h *simHost) bool {
+			layout := h.running().members.Membership.Layout()
+			return len(layout.Members()) == 4 && layout.Phase() == ring.Stable
+		}
+		x.tap.delayReleases(time.Second)
+		x.do("start n4")
+		var keys []string
+		var isDone atomic.Bool
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for !isDone.Load() {
+				key := fmt.Sprint(len(keys), "/k")
+				if x.call("n2", http.MethodPost, "txn", `[{"bucket":"b","put":"`+key+`","value":{"n":2}}]`).Status == http.StatusOK {
+					keys = append(keys, key)
+				}
+				time.Sleep(20 * time.Millisecond)
+			}
+		})
+		for start := time.Now(); !slices.ContainsFunc(x.s.hosts[:3], hasSeenJoin) && time.Since(start) < 15*time.Second; {
+			time.Sleep(100 * time.Microsecond)
+		}
+		isDone.Store(true)
+		x.do("crash n4", "wait 1m") // before the former owners have handed over
+		writer.Wait()
+		var leftovers []ring.Key
+		for _, h := range x.s.up() {
+			leftovers = append(leftovers, h.running().store.OverdueLocks(0)...)
+		}
+		require.NotEmpty(x.t, leftovers)
+
+		writes := x.countWrites()
+		time.Sleep(10 * time.Second)
+		assert.Equal(x.t, writes, x.countWrites(), "writes of an idle cluster")
+
+		x.changeBucket(`{"index":["n"]}`)
+		assert.Subset(x.t, decodeResponse[struct{ Keys []string }](x.t, x.get("kv/b?by=n&is=2&limit=1000")).Keys, keys)
 	})
 }
 

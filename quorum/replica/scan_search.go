@@ -103,8 +103,11 @@ func (s *scanner) findLockedKeys() error {
 		return nil
 	}
 	return s.findMarkedKeys(fields.LockedRange, func(name string) {
-		s.response.Building = true
-		s.replica.config.Repropose(s.bucket.PlaceKey(s.layout, s.req.Bucket, name))
+		key := s.bucket.PlaceKey(s.layout, s.req.Bucket, name)
+		if slices.Contains(s.req.Partitions, s.layout.Partition(key.Token)) { // no release reaches a former owner
+			s.response.Building = true
+			s.replica.config.Repropose(key)
+		}
 	})
 }
 
