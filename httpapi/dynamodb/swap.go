@@ -149,8 +149,7 @@ func (w *waiter) isStarving() bool { return w.conflicts >= conflictsBeforeTurn }
 // runAlone runs the first round in the request's own goroutine, which is all that most writes need.
 // Further rounds get a goroutine that belongs to no request.
 func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter) {
-	r := round{swapper: s, key: key, waiters: []*waiter{self}, memory: self.memory.NewSibling()}
-	r.assumesAbsent = self.write.condition.Matches(nil) && s.config.Coordinator.IsProbablyNew(ctx, key)
+	r := round{swapper: s, key: key, waiters: []*waiter{self}, memory: self.memory.NewSibling(), isFirst: true}
 	if waiters := s.nextRound(key, r.run(ctx)); waiters != nil {
 		go s.runShared(key, waiters)
 	}
@@ -178,6 +177,8 @@ type round struct {
 	results []writeResult // indexed like waiters, once they are evaluated
 	memory  budget.Grant
 	turn    quorum.Turn // from the read that begins it until the write that ends it; otherwise zero
+
+	isFirst bool // it is the first attempt of its only waiter
 
 	// assumesAbsent means that the round does not read. Its results are valid only if it creates the item.
 	assumesAbsent bool
@@ -266,6 +267,7 @@ func (r *round) recoverFromPanic() {
 }
 
 func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
+	r.assumesAbsent = r.isFirst && r.waiters[0].write.condition.Matches(nil) && r.swapper.config.Coordinator.IsProbablyNew(ctx, r.key)
 	if r.assumesAbsent {
 		return vclock.Object{}, nil, nil
 	}
