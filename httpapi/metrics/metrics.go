@@ -54,7 +54,7 @@ var (
 	quorumOperations = Quorums.Counter("rondo_quorum_operations_total", "Reads, writes, listings and batches coordinated by this node, by outcome: met, or the error code.")
 	conflictSiblings = Quorums.Histogram("rondo_conflict_siblings", "Number of siblings in reads that returned more than one.")
 
-	peerCalls          = Peers.Counter("rondo_peer_calls_total", "Calls of the coordinator to other nodes, by class (read, write, coordinate, forwarded_batch, list, fallback, write_batch, read_batch, prepare) and outcome.")
+	peerCalls          = Peers.Counter("rondo_peer_calls_total", "Calls of the coordinator to other nodes, by class (read, write, coordinate, forwarded_batch, list, fallback, write_batch, read_batch, prepare, lock, finish_txn, lease) and outcome.")
 	peerLatency        = Peers.Histogram("rondo_peer_call_seconds", "Latency of the coordinator's calls to other nodes, by class.")
 	peerFailures       = Peers.Counter("rondo_peer_failed_calls_total", "Calls of the coordinator to a peer with an outcome other than ok.")
 	peerReplicaLatency = Peers.Summary("rondo_peer_replica_seconds", "Sum and count of the latency of replica reads and writes on a peer.")
