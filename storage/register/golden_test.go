@@ -18,6 +18,7 @@ func TestGoldenSamples(t *testing.T) {
 	write.reserved = [3]uint64{named.client, named.uuid[0], named.uuid[1]}
 	golden.Check(t,
 		golden.Wire("lock", lock),
+		golden.Wire("unawaited lock", Lock{Txn: lock.Txn, Unawaited: true}),
 		golden.Wire("release", Step{Lock: lock, Release: true, Write: &write}),
 		golden.Constant("first ballot of a ring version", FirstBallot(5)),
 		golden.Bytes("idempotency key of a named client", named.Append(nil)),
