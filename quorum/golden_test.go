@@ -69,6 +69,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Wire("put with a vote", forwardedWrite{key: key, value: value, options: WriteOptions{
 			register: registerOptions{offer: &voteOffer{time: 7, promise: declined.leader, counter: 3}},
 		}}),
+		golden.Constant("kind before a proposal", proposalFollows),
 		golden.Wire("done with a proposal", forwardResponse{kind: forwardDone, result: done.result, proposal: proposal}),
 		golden.Wire("failed with a proposal", forwardResponse{kind: forwardFailed, failure: failure, proposal: proposal}),
 		golden.Wire("failed", forwardResponse{kind: forwardFailed, failure: failure}),
