@@ -157,3 +157,13 @@ func (r TxnRegisters) LogBusyKey(key ring.Key, waiters int) {
 func (r TxnRegisters) Origin(layout *ring.Layout) (name, region string) {
 	return r.c.nodeName(layout), r.c.localRegion(layout)
 }
+
+// Go calls f on a goroutine whose stack has already grown, unless the coordinator is closing.
+func (r TxnRegisters) Go(f func()) {
+	if !r.c.tasks.tryAdd() {
+		go f()
+		return
+	}
+	defer r.c.tasks.done()
+	r.c.tasks.run(f)
+}

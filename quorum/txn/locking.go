@@ -164,7 +164,7 @@ func (r *lockRound) lockRemaining(ctx context.Context, maxSize int) {
 	if r.hasNothingToLock() {
 		return
 	}
-	inParallel(r.t.keys, func(i int) {
+	r.t.m.inParallel(r.t.keys, func(i int) {
 		switch {
 		case !r.objects[i].Empty():
 		case i == r.t.token:

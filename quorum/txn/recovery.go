@@ -80,7 +80,7 @@ func (m *Manager) release(ctx context.Context, key ring.Key, id register.TxnID, 
 // releaseAll releases the keys of a decided attempt in parallel, and returns those for which that has failed.
 func (m *Manager) releaseAll(ctx context.Context, keys []ring.Key, id register.TxnID, decided *slot) (remaining []ring.Key) {
 	var mu sync.Mutex
-	inParallel(keys, func(i int) {
+	m.inParallel(keys, func(i int) {
 		e := m.release(ctx, keys[i], id, decided.committedWrite(id, keys[i]))
 		mu.Lock()
 		defer mu.Unlock()
