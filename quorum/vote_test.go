@@ -53,6 +53,11 @@ func (v *votingOwners) isolate(n *memNode) {
 	})
 }
 
+func (n *memNode) restart(config Config) {
+	n.coordinator.Close()
+	n.start(config)
+}
+
 // oneWay is the delay of each message after delayAll.
 const oneWay = 10 * time.Millisecond
 
@@ -83,7 +88,7 @@ func TestForwardedWriteTakesOneRoundTrip(t *testing.T) {
 func TestWhenTheForwarderDoesNotVote(t *testing.T) {
 	for name, arrange := range map[string]func(*testing.T, *votingOwners){
 		"a member has an old protocol": func(_ *testing.T, v *votingOwners) {
-			v.forwarder.start(Config{CheckProtocol: func(int) error { return errors.New("too old") }})
+			v.forwarder.restart(Config{CheckProtocol: func(int) error { return errors.New("too old") }})
 		},
 		"its ring is older": func(t *testing.T, v *votingOwners) {
 			newer, err := v.leader.membership.Layout().BumpVersion()
@@ -92,7 +97,7 @@ func TestWhenTheForwarderDoesNotVote(t *testing.T) {
 			mustWrite(t, v.leader, v.key, object(`{"a":0}`), WriteOptions{})
 		},
 		"the leader's time is behind": func(_ *testing.T, v *votingOwners) {
-			v.forwarder.start(Config{Now: func() time.Time { return time.Now().Add(time.Hour) }})
+			v.forwarder.restart(Config{Now: func() time.Time { return time.Now().Add(time.Hour) }})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
