@@ -38,6 +38,7 @@ func TestOutcome(t *testing.T) {
 		{"read sent, no answer", check.Read, failed(0, client.CodeNoAnswer, ""), check.Unknown, true},
 		{"joined", check.Put, errors.Join(failed(0, client.CodeNoAnswer, "")), check.Unknown, false},
 		{"store closed", check.Put, &client.Error{Problem: api.Problem{Status: 503, Code: api.CodeNotReady, Detail: problem.StoreClosedDetail}}, check.Fail, true},
+		{"store closed on a retry", check.Put, &client.Error{Problem: api.Problem{Status: 503, Code: api.CodeNotReady, Detail: problem.StoreClosedDetail, Outcome: api.Unknown}}, check.Unknown, false},
 		{"not ready otherwise", check.Put, failed(503, api.CodeNotReady, "not_applied"), check.Fail, false},
 		{"not applied", check.Put, failed(503, "", "not_applied"), check.Fail, false},
 		{"unknown", check.Put, failed(504, "", "unknown"), check.Unknown, false},

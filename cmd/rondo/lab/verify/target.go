@@ -161,6 +161,8 @@ func outcomeOf(kind check.Kind, err error) (_ check.Outcome, next bool) {
 		return check.OK, false
 	case !errors.As(err, &problem):
 		return check.Unknown, false // a response that cannot be parsed
+	case problem.Outcome == api.Unknown && kind != check.Read:
+		return check.Unknown, false // whatever the code, which may be that of the client's last retry
 	case problem.Code == client.CodeUnreachable, problem.Code == api.CodeNotReady && problem.Detail == httpproblem.StoreClosedDetail:
 		return check.Fail, true
 	case problem.Code == client.CodeNoAnswer:
