@@ -360,8 +360,11 @@ func TestVotesForAStalledDiskAreLimited(t *testing.T) {
 			c.performMerges(group)
 		}
 
-		for range maxDiskWork + 10 {
-			require.Nil(t, c.TxnRegisters().Release(t.Context(), v.key, register.TxnID{N: 3, Slot: "s", Revision: 1}, nil))
+		lock := register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}
+		for range maxDiskWork/2 + 10 {
+			_, e := c.TxnRegisters().Lock(t.Context(), v.key, lock, LockOptions{})
+			require.Nil(t, e)
+			require.Nil(t, c.TxnRegisters().Release(t.Context(), v.key, lock.Txn, nil))
 		}
 		assert.EqualValues(t, maxDiskWork, waiting.Load())
 	})
