@@ -250,7 +250,7 @@ func TestComposeHostListensWhereItAdvertises(t *testing.T) {
 // waitHealthy waits for Docker's own verdict, which is the HEALTHCHECK's.
 func waitHealthy(t *testing.T, p *project, container string) {
 	t.Helper()
-	const limit = time.Minute
+	const limit = 5 * time.Minute // beside the other clusters, a check can exceed its own timeout for minutes
 	poll.Until(t, "the health check of "+container, limit, 200*time.Millisecond, func() error {
 		return poll.Equal("healthy", p.run(t, "docker", "inspect", "-f", "{{.State.Health.Status}}", container))
 	})
