@@ -5,7 +5,7 @@
 // non-blocking. If the process has just been idle, that wakes the runtime's monitor thread (sysmon),
 // which then polls every 20 µs and hands the caller's processor to another thread. A process that
 // alternates between short bursts of work and waiting for the network pays this for every burst.
-// docs/design/performance.md has the measurements.
+// docs/design/performance.md states the cost.
 //
 // Only the system call differs. Waiting, deadlines and closing remain the work of package net.
 //
