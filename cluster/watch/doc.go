@@ -9,7 +9,7 @@
 // read includes that write, or it is reset. docs/design/watch.md has the argument.
 //
 // For a bucket with keep_changes, the stores also have durable logs (storage.ChangeLogs). A Feed reads those,
-// and its tokens are valid on every node. See docs/design/change-feed.md.
+// and its tokens are valid on every node. See docs/design/watch.md.
 //
 // Files:
 //
