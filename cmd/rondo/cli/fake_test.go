@@ -28,6 +28,9 @@ import (
 
 // fake is a node with one replica that answers as the API says, with times and versions that are
 // the same in every run.
+//
+// A command that is interrupted or times out can leave requests behind: the one that it cancelled, and
+// the client's probe of /livez. A test that then shares state with refuse or answer needs mu or atomics.
 type fake struct {
 	url string
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -116,9 +117,12 @@ func TestStatusWatchFetchesEventsOnlyForTerminals(t *testing.T) {
 		f.pages = fixtures()
 		f.pages["/v1/events"] = `{"events":[{"text":"n2 is back.","severity":"resolved"}]}`
 		ctx, cancel := context.WithCancel(t.Context())
-		looks, asked := 0, false
+		looks := 0
+		var asked atomic.Bool // the fake may still be serving when the command has ended
 		f.answer = func(r *http.Request, _ string) (int, string) {
-			asked = asked || r.URL.Path == "/v1/events"
+			if r.URL.Path == "/v1/events" {
+				asked.Store(true)
+			}
 			if r.URL.Path == "/v1/cluster" {
 				looks++
 				if looks == 3 {
@@ -135,7 +139,7 @@ func TestStatusWatchFetchesEventsOnlyForTerminals(t *testing.T) {
 		s.Run(ctx, newRootCommand(s), strings.Fields(test.args))
 		what := fmt.Sprintf("%s, terminal %v:\n%s%s", test.args, test.terminal, out.String(), errs.String())
 		shown := strings.Contains(out.String(), "+ n2 is back.")
-		assert.Equal(t, test.want, asked, "whether it requests events: %s", what)
+		assert.Equal(t, test.want, asked.Load(), "whether it requests events: %s", what)
 		assert.Equal(t, test.want, shown, "whether it shows events: %s", what)
 		assert.NotEmpty(t, out.String(), what)
 	}
