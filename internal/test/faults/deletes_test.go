@@ -86,7 +86,7 @@ func TestDeletesWhileAnOwnerIsAway(t *testing.T) {
 	t.Logf("collection is blocked: %s", c.awaitGCBlocker(away, rest...))
 	c.restart(away)
 	c.awaitInSync(repairTime)
-	c.checkOnAllOwners(deleted, 0)
+	c.checkNoValues(deleted)
 	c.checkNotFound(deleted)
 	began := time.Now()
 	count := c.awaitCollected()

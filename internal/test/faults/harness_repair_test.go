@@ -203,7 +203,7 @@ func (c *cluster) replicas(one *client.Client, key string) []api.ReplicaState {
 }
 
 // checkOnAllOwners checks that all owners store the same object for each key, with the given number of
-// values. It does not trigger read repair.
+// values. It does not trigger read repair. For deleted keys, garbage collection must be disabled.
 func (c *cluster) checkOnAllOwners(keys []string, values int) {
 	c.t.Helper()
 	one := c.clientFor(c.nodes[0])
@@ -223,6 +223,19 @@ func (c *cluster) checkOnAllOwners(keys []string, values int) {
 	}
 	if wrong > 5 {
 		c.t.Errorf("wrong replicas: got %d, want 0", wrong)
+	}
+}
+
+// checkNoValues checks that no owner stores a value for these keys. An owner may or may not have a
+// tombstone, because each removes it in its own time after a round of garbage collection.
+func (c *cluster) checkNoValues(keys []string) {
+	c.t.Helper()
+	one := c.clientFor(c.nodes[0])
+	for _, key := range keys {
+		for _, r := range c.replicas(one, key) {
+			assert.Empty(c.t, r.Error, "%s on %s", key, r.Node)
+			assert.Empty(c.t, r.Values, "%s on %s", key, r.Node)
+		}
 	}
 }
 
