@@ -3,6 +3,7 @@ package ring
 import (
 	"strconv"
 	"strings"
+	"time"
 )
 
 // generationSeparator precedes the generation in a bucket ID. Bucket names cannot contain it.
@@ -14,6 +15,29 @@ const HiddenBucketPrefix = "$"
 
 // IsHiddenBucket reports whether a bucket name or ID is internal, and must not be shown to clients.
 func IsHiddenBucket(name string) bool { return strings.HasPrefix(name, HiddenBucketPrefix) }
+
+// HistoryBucketPrefix, followed by the name of a bucket, names the bucket that holds its history. The names that
+// clients choose cannot contain it.
+const HistoryBucketPrefix = "~history."
+
+// IsHistoryBucket reports whether a bucket name or ID is that of a history bucket.
+func IsHistoryBucket(name string) bool { return strings.HasPrefix(name, HistoryBucketPrefix) }
+
+// IsClientBucket reports whether a bucket name or ID is neither hidden nor that of a history bucket.
+func IsClientBucket(name string) bool { return !IsHiddenBucket(name) && !IsHistoryBucket(name) }
+
+// History describes the history that each store keeps for a bucket with keep_history. See package past.
+type History struct {
+	Source string        // the ID of that bucket
+	Bucket string        // the ID of its history bucket
+	Keep   time.Duration // how long a state is kept once it is replaced
+	Since  uint64        // see bucket.HistoryState
+}
+
+// WindowStart returns the earliest time for which the history is complete, in nanoseconds since 1970.
+func (h History) WindowStart(now time.Time) uint64 {
+	return max(h.Since, uint64(max(0, now.Add(-h.Keep).UnixNano())))
+}
 
 // BucketID returns the ID of one generation of a bucket. Clients use names, but keys are stored and
 // replicated under IDs, so that the data of a dropped bucket can never be mistaken for that of a new

@@ -21,8 +21,16 @@ type Key struct {
 	Token  uint64 // xxhash64(bucket, 0, name), unless InPartition has replaced its leading bits
 }
 
+// unhashedEntryBytes is how many bytes at the end of a name in a history bucket do not count for its token. They are
+// a timestamp that a store learns only after it has locked the token's leaf.
+const unhashedEntryBytes = 8
+
 // NewKey returns the key with its token.
 func NewKey(bucket, name string) Key {
+	hashed := name
+	if IsHistoryBucket(bucket) {
+		hashed = name[:max(0, len(name)-unhashedEntryBytes)]
+	}
 	var space [256]byte
 	if len(bucket)+1+len(name) > len(space) {
 		// Longer keys are hashed in pieces, to avoid an allocation.
@@ -30,12 +38,12 @@ func NewKey(bucket, name string) Key {
 		d.Reset()
 		d.WriteString(bucket)
 		d.Write(space[:1])
-		d.WriteString(name)
+		d.WriteString(hashed)
 		return Key{Bucket: bucket, Name: name, Token: d.Sum64()}
 	}
 	b := append(space[:0], bucket...)
 	b = append(b, 0)
-	b = append(b, name...)
+	b = append(b, hashed...)
 	return Key{Bucket: bucket, Name: name, Token: xxhash.Sum64(b)}
 }
 

@@ -32,7 +32,7 @@ type Write struct {
 }
 
 // sharedBatch is a set of writes that are stored in one atomic batch. No two of them share a stripe,
-// so none depends on a change that is only staged.
+// so none depends on a change that is only staged. Only a write and its history entry may.
 type sharedBatch struct {
 	batch       leveldb.Batch
 	changes     []stagedChange
@@ -53,6 +53,18 @@ func (o *Objects) recycleSharedBatch(shared *sharedBatch) {
 	shared.changes = shared.changes[:0]
 	shared.stagedBytes = 0
 	o.batchPool.Put(shared)
+}
+
+// stagedLeafHash returns the hash of a write's leaf after its history entry, given the hash before.
+func (b *sharedBatch) stagedLeafHash(w *keyWrite, committed uint64) uint64 {
+	if len(b.changes) == 0 {
+		return committed
+	}
+	last := &b.changes[len(b.changes)-1]
+	if last.write.group != w.group || ring.Leaf(last.write.key.Token) != ring.Leaf(w.key.Token) {
+		return committed
+	}
+	return last.newLeafHash
 }
 
 // maxBatchBytes is the approximate limit of sharedBatch.stagedBytes. It bounds how long other writes
@@ -87,8 +99,22 @@ func (o *Objects) WriteAll(writes []Write) {
 			failWrites(pending, fmt.Errorf("write: %w", err))
 			return
 		}
-		pending = o.writeBatch(pending)
+		postponed := o.writeBatch(pending)
+		if len(postponed) == len(pending) { // none could lock its history entry
+			o.writeSingly(postponed[0])
+			postponed = postponed[1:]
+		}
+		pending = postponed
 	}
+}
+
+// writeSingly performs one write of WriteAll by itself.
+func (o *Objects) writeSingly(write *Write) {
+	if write.Update != nil {
+		write.Object, write.Digest, write.Err = o.Overwrite(write.Key, write.Overwriter, write.Update)
+		return
+	}
+	write.More, write.Err = o.MergeWrite(write.Key, write.Object)
 }
 
 func failWrites(writes []*Write, err error) {
@@ -141,6 +167,11 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 			write.Err = err
 		}
 		o.endWrite(keyWrites[i])
+	}
+	for _, write := range locked {
+		if _, isBusy := write.Err.(*busyError); isBusy {
+			postponed = slices.Insert(postponed, 0, write) // before the later writes of its key
+		}
 	}
 
 	for _, write := range locked {

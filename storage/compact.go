@@ -243,7 +243,7 @@ func (d *DiskSpace) partitionKeyRanges(from, to int) []util.Range {
 
 	objects := *record.DataRange(from*d.groups.leavesPerGroup, to*d.groups.leavesPerGroup)
 	ranges := []util.Range{objects, record.PartsRange(objects)}
-	for _, space := range []byte{record.SpaceListing, record.SpaceGCQueue} {
+	for _, space := range []byte{record.SpaceListing, record.SpaceGCQueue, record.SpaceHistory} {
 		keys := util.Range{Start: record.AppendPartitionPrefix(nil, space, from), Limit: []byte{space + 1}}
 		if to < partitions {
 			keys.Limit = record.AppendPartitionPrefix(nil, space, to)

@@ -35,6 +35,7 @@
 //	TombstoneGC   tombstones.go, timestamps.go, shrink.go: garbage collection, expiry and eviction
 //	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths;
 //	              unawaited_locks.go: locks of transactions that may have been acknowledged
+//	              history_*.go: the earlier states of keys
 //	FieldIndexes  field_index.go: secondary indexes
 //	MerkleTrees   tree.go, leaves.go, rebuild.go, regroup.go, scrub.go: anti-entropy and scrubbing
 //	              sectors.go: digests for incremental backups

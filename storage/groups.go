@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/bits"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/api"
@@ -56,6 +57,8 @@ type groupState struct {
 	gcHead     gcQueueHead // where the group's garbage collection queue begins
 	expiryHead gcQueueHead // the first expiring value that ExpiredSince has not reported yet
 	shrinkHead gcQueueHead // the first expiring value that ShrinkExpired has not handled yet
+
+	historyHeads sync.Map // from the ID of a history bucket to the *gcQueueHead of its index of changes
 }
 
 // init allocates the table. No group has state afterwards.

@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/past"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -21,19 +22,31 @@ type ListingIndex struct {
 	db     *database
 	groups *groupTable
 	live   liveKeyCounts
+
+	// These count by history bucket, like live.
+	historyBytes liveKeyCounts
+	largeEntries liveKeyCounts
+
+	listView func(id string, partition int, names nameRange, yield func(int, string, vclock.State) bool) (more bool, err error)
 }
 
 func newListingIndex(db *database, groups *groupTable) *ListingIndex {
 	l := &ListingIndex{db: db, groups: groups}
-	l.live.reset()
+	l.resetCounts()
 	return l
+}
+
+func (l *ListingIndex) resetCounts() {
+	l.live.reset()
+	l.historyBytes.reset()
+	l.largeEntries.reset()
 }
 
 // List calls yield for the keys of a bucket that start with prefix and have a value, ordered by
 // partition and name. It covers the given partitions, which must be ascending, and starts after the
 // position (afterPartition, afterName). It stops when yield returns false. It may report the earlier
 // state of an object that changes meanwhile. Values that have expired by the time of the call count
-// as tombstones. yield may call the store, except Close.
+// as tombstones. yield may call the store, except Close. The bucket may be a past.View; see listView.
 func (l *ListingIndex) List(bucket, prefix string, partitions []int, afterPartition int, afterName string, yield func(partition int, name string, state vclock.State) bool) error {
 	if err := l.db.beginOperation("list keys"); err != nil {
 		return err
@@ -48,6 +61,16 @@ func (l *ListingIndex) List(bucket, prefix string, partitions []int, afterPartit
 		}
 		if err := l.validatePartition(partition); err != nil {
 			return err
+		}
+		if past.IsView(bucket) {
+			names := nameRange{from: prefix, to: string(util.BytesPrefix([]byte(prefix)).Limit)}
+			if partition == afterPartition {
+				names = names.after(afterName)
+			}
+			if more, err := l.listView(bucket, partition, names, yield); !more {
+				return err
+			}
+			continue
 		}
 		prefixKey = record.AppendListingKey(prefixKey[:0], partition, bucket, prefix)
 		keys := util.BytesPrefix(prefixKey)
@@ -83,6 +106,10 @@ func (l *ListingIndex) Range(bucket string, partition int, from, to string, reve
 	}
 	if from >= to {
 		return nil
+	}
+	if past.IsView(bucket) {
+		_, err := l.listView(bucket, partition, nameRange{from: from, to: to, reverse: reverse}, yield)
+		return err
 	}
 
 	now := l.db.nowNanos()
@@ -150,7 +177,9 @@ func (k *liveKeyCounts) add(bucket string, delta int64) {
 	if delta == 0 {
 		return
 	}
-	k.total.Add(delta)
+	if !ring.IsHistoryBucket(bucket) {
+		k.total.Add(delta)
+	}
 	buckets := k.byBucket.Load()
 	count, ok := buckets.Load(bucket)
 	if !ok { // clone the name, which may be part of a large buffer that must not stay in memory
@@ -179,7 +208,7 @@ func liveCount(state vclock.State) int64 {
 // no write is in progress, so that each key is counted either here or as a later change.
 func (l *ListingIndex) countLiveKeys() error {
 	unlock := l.db.lockAll()
-	l.live.reset()
+	l.resetCounts()
 	snapshot, err := l.db.GetSnapshot()
 	unlock()
 	if err != nil {
@@ -205,6 +234,9 @@ func (l *ListingIndex) countLiveKeys() error {
 		return err
 	}
 	l.live.add(string(runBucket), runCount)
+	if err := l.countHistory(snapshot); err != nil {
+		return err
+	}
 	l.live.known.Store(true)
 	return nil
 }

@@ -66,15 +66,16 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 		return false, fmt.Errorf("merge: %w", err)
 	}
 
-	w, err := o.beginWrite(key)
-	if err != nil {
-		return false, err
-	}
-	group := w.group
-	w.isRepair = source != fromClient
-	w.skipOnChange = w.isRepair && !o.recovery.CountsInReadQuorum(group)
-	more, objectsMissing, err := o.mergeLocked(w, object, source)
-	o.endWrite(w)
+	var group ring.ReplicaGroup
+	var objectsMissing bool
+	err = o.writeKey(key, func(w *keyWrite) (err error) {
+		group = w.group
+		w.isRepair = source != fromClient
+		w.skipOnChange = w.skipOnChange || w.isRepair && !o.recovery.CountsInReadQuorum(group)
+		o.stageIfKeepsHistory(w)
+		more, objectsMissing, err = o.mergeLocked(w, object, source)
+		return err
+	})
 
 	o.reportIfPreempted(key, err)
 	if objectsMissing {
@@ -104,6 +105,15 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 	}
 	if received.Empty() {
 		return false, false, nil
+	}
+	if ring.IsHistoryBucket(w.key.Bucket) {
+		isObsolete, err := o.isObsoleteEntry(w)
+		if isObsolete && source != fromClient {
+			err = &collectedError{w.key}
+		}
+		if isObsolete || err != nil {
+			return false, false, err
+		}
 	}
 
 	old, err := o.loadOldOutline(w)
@@ -142,6 +152,11 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 
 	lastWriteWins := o.settings.LastWriteWins(w.key.Bucket)
 	asReceived := len(incoming.Siblings) == len(received.Siblings)
+	if w.keepsHistory() && asReceived && source != fromRepair { // the sender of a repair records its own state
+		if err := o.recordIfLate(w, old, received); err != nil {
+			return false, objectsMissing, err
+		}
+	}
 	dropsSiblings := lastWriteWins && len(incoming.Siblings) > 1
 	result := incoming
 	w.newValue = append(w.newValue[:0], absentValue...) // room for the digest

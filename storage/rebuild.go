@@ -155,6 +155,9 @@ func (m *MerkleTrees) rebuildPartition(partition int) (repaired int, err error) 
 	if err := m.db.scan(record.PartitionRange(record.SpaceListing, partition), r.visitListingEntry); err != nil {
 		return r.repaired, err
 	}
+	if err := m.db.scan(record.PartitionRange(record.SpaceHistory, partition), r.visitHistoryIndex); err != nil {
+		return r.repaired, err
+	}
 	err = m.db.scan(record.PartitionRange(record.SpaceGCQueue, partition), r.visitGCEntry)
 	return r.repaired, err
 }
@@ -193,6 +196,14 @@ func (r *partitionRebuild) visitObject(dbKey, _ []byte) error {
 
 func (r *partitionRebuild) visitListingEntry(dbKey, _ []byte) error {
 	_, bucket, name, err := record.ParseListingKey(dbKey)
+	if err != nil {
+		return r.trees.db.reportCorruptObject(ring.Key{}, err)
+	}
+	return r.countRepair(r.trees.repairDerivedRecords(r.trees.groups.keyInPartition(r.partition, bucket, name)))
+}
+
+func (r *partitionRebuild) visitHistoryIndex(dbKey, _ []byte) error {
+	_, bucket, name, err := record.ParseHistoryKey(dbKey)
 	if err != nil {
 		return r.trees.db.reportCorruptObject(ring.Key{}, err)
 	}
@@ -254,6 +265,10 @@ func (m *MerkleTrees) repairDerivedRecords(key ring.Key) (changed bool, err erro
 	if err != nil {
 		return false, err
 	}
+	found.historySize, err = m.listing.readHistorySize(group.Partition, key)
+	if err != nil {
+		return false, err
+	}
 	hadKeysIsCorrect := true
 	if correct.listing.IsZero() {
 		hadKeysIsCorrect, err = m.db.Has(record.MetadataKey(record.MetaHadKeys+key.Bucket), nil)
@@ -283,6 +298,7 @@ func (m *MerkleTrees) repairDerivedRecords(key ring.Key) (changed bool, err erro
 	state.gcHead.lowerTo(correct.collectAt)
 	state.shrinkHead.lowerTo(correct.collectAt)
 	m.listing.live.applyStateChange(key.Bucket, found.listing.State, correct.listing.State)
+	m.listing.applyHistoryChange(state, key, found.historySize, correct.historySize)
 	return true, nil
 }
 
@@ -323,5 +339,5 @@ func (m *MerkleTrees) summarizeStoredObject(key ring.Key) (summary objectSummary
 		return objectSummary{}, false, err
 	}
 	stored, err := parseStored(key, dbKey, value)
-	return summarizeObject(key, stored.Digest, stored.outline), err == nil, nil
+	return summarizeObject(key, stored.Digest, stored.Size, stored.outline), err == nil, nil
 }

@@ -43,7 +43,7 @@ func (m *MerkleTrees) Scrub(partition int, pace func(bytes int) error) (ScrubRes
 	if err := m.scrubObjects(partition, pace, &result); err != nil {
 		return result, fmt.Errorf("scrub partition %d: %w", partition, err)
 	}
-	for _, space := range []byte{record.SpaceListing, record.SpaceGCQueue, record.SpaceTree} {
+	for _, space := range []byte{record.SpaceListing, record.SpaceGCQueue, record.SpaceHistory, record.SpaceTree} {
 		if err := m.scrubDerivedRecords(record.PartitionRange(space, partition), pace, &result); err != nil {
 			return result, fmt.Errorf("scrub partition %d: %w", partition, err)
 		}

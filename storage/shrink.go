@@ -32,7 +32,7 @@ func (gc *TombstoneGC) GroupsToShrink(overdueSince, cutoff uint64) (groups []rin
 		if state.shrinkHead.time.Load() > cutoff || state.timestamps.collected.Load() >= overdueSince {
 			return
 		}
-		overdue, countErr := gc.countTombstones(state, overdueSince)
+		overdue, countErr := gc.countTombstones(state.tombstoneQueue(), overdueSince)
 		err = errors.Join(err, countErr)
 		if overdue.Count > 0 {
 			groups = append(groups, state.group)

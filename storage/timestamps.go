@@ -9,6 +9,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/past"
 	"github.com/rondodb/rondo/storage/record"
 )
 
@@ -71,7 +72,7 @@ func (gc *TombstoneGC) Timestamps(group ring.ReplicaGroup) Timestamps {
 // that time was garbage collected here if the clock of the key's object does not contain it. Stable
 // returns 0 if there is no such timestamp, or if it is currently unknown.
 func (gc *TombstoneGC) StableTimestamp(key ring.Key) uint64 {
-	if gc.db.partitionCount() == 0 {
+	if gc.db.partitionCount() == 0 || past.IsView(key.Bucket) {
 		return 0
 	}
 	replicas := gc.groups.bucketGrouping(key.Bucket)

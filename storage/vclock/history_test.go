@@ -71,7 +71,7 @@ func TestHistoriesCatchPlantedBugs(t *testing.T) {
 						out.Siblings = append(out.Siblings, w)
 					}
 				}
-				slices.SortFunc(out.Siblings, compareNewest)
+				slices.SortFunc(out.Siblings, CompareNewest)
 				return out
 			}
 		},

@@ -1,0 +1,178 @@
+package storage
+
+import (
+	"errors"
+
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/past"
+	"github.com/rondodb/rondo/storage/record"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// In a bucket that keeps history, a write stores up to one entry in the same batch; see package past. The entries of a
+// key spread over all leaves of its partition, so that a hot key does not make one leaf too large to repair.
+
+// busyError means that a write has changed nothing, because it cannot lock its entry without waiting. Waiting could
+// deadlock, so the caller must unlock its stripes, call awaitStripe, and try again.
+type busyError struct{ entry ring.Key }
+
+func (*busyError) Error() string { return "the history of the key is locked" }
+
+// awaitStripe waits until a key could be written. The caller holds no stripe.
+func (o *Objects) awaitStripe(key ring.Key) error {
+	w, err := o.beginWrite(key)
+	if err == nil {
+		o.endWrite(w)
+	}
+	return err
+}
+
+// keepsHistory reports whether the key's bucket keeps history.
+func (w *keyWrite) keepsHistory() bool {
+	return w.history.Keep != 0 && w.history.Source == w.key.Bucket
+}
+
+// entryKey returns the key of an entry of a write's key.
+func (o *Objects) entryKey(w *keyWrite, id past.ID) ring.Key {
+	return o.groups.keyInPartition(w.group.Partition, w.history.Bucket, past.Name(w.key.Name, id))
+}
+
+// lockEntry locks the stripe of an entry until endWrite, unless the write has one already. It may return a *busyError.
+func (o *Objects) lockEntry(w *keyWrite, entry ring.Key) error {
+	stripe := o.db.stripeOf(entry)
+	if stripe == w.entryStripe {
+		return nil
+	}
+	_, mustRegroup := o.groups.changedReplicaCount(entry.Bucket, o.groups.bucketGrouping(entry.Bucket).n)
+	if mustRegroup {
+		return &busyError{entry}
+	}
+	if stripe == o.db.stripeOf(w.key) {
+		return nil
+	}
+	if !stripe.TryLock() {
+		return &busyError{entry}
+	}
+	w.entryStripe = stripe
+	return nil
+}
+
+// recordReplaced records the stored state if a write gives the key another newest version.
+func (o *Objects) recordReplaced(w *keyWrite, old, next vclock.Object) error {
+	state, id := past.StateOf(old)
+	_, nextID := past.StateOf(next)
+	isTransferred := id.Kind == past.Created && w.isRepair && !o.recovery.CountsInReadQuorum(w.group)
+	if nextID == id || isTransferred || w.entry != nil {
+		return nil
+	}
+	id.Until = max(id.Time, nextID.Time)
+
+	switch {
+	case old.IsRegister() && !register.MayDescendFrom(next, old):
+		state = vclock.Object{} // a proposal that was abandoned; the entry still dates the change
+	case w.lacksValues:
+		whole, err := o.loadOldValues(w)
+		if err != nil {
+			return err
+		}
+		w.reserveCopies(w.old.Size + vclock.EncodedSize(next))
+		state, _ = past.StateOf(whole)
+	}
+	return o.recordEntry(w, id, state)
+}
+
+// recordIfLate records a state that arrives after a newer one. This replica may count for the write's quorum.
+func (o *Objects) recordIfLate(w *keyWrite, stored, received vclock.Object) error {
+	state, id := past.StateOf(received)
+	_, storedID := past.StateOf(stored)
+	if id.Kind == past.Created || storedID.Kind == past.Created || id == storedID {
+		return nil
+	}
+	isLate := vclock.CompareNewest(stored.Siblings[0], received.Siblings[0]) < 0
+	if stored.IsRegister() {
+		isLate = stored.Clock.Covers(received.Clock) && register.MayDescendFrom(stored, received)
+	}
+	if !isLate {
+		return nil
+	}
+	id.Until = id.Time // its coordinator records when it was replaced
+	w.reserveCopies(vclock.EncodedSize(state))
+	return o.recordEntry(w, id, state)
+}
+
+// recordCollected records the state of an object that is about to be removed, if that is by garbage collection.
+func (o *Objects) recordCollected(w *keyWrite, old vclock.Object) error {
+	state, id := past.StateOf(old)
+	at := collectableAt(old)
+	isCollected := at != 0 && at <= o.groups.getOrCreate(w.group).timestamps.lowerBound() && o.recovery.CountsInReadQuorum(w.group)
+	if !isCollected || id.Kind == past.Created {
+		return nil
+	}
+	return o.recordEntry(w, id.AsFinal(id.Time), past.WithoutValues(state))
+}
+
+// recordEntry commits an entry, or stages it if the write has a shared batch.
+func (o *Objects) recordEntry(w *keyWrite, id past.ID, state vclock.Object) error {
+	timestamps := &o.groups.getOrCreate(w.group).timestamps
+	if id.Until < keptFrom(w.history, timestamps) {
+		return nil
+	}
+	key := o.entryKey(w, id)
+	if err := o.lockEntry(w, key); err != nil {
+		return err
+	}
+	entry := o.newKeyWrite(key)
+	entry.shared = w.shared
+	entry.isRepair = true         // keeps it out of the cache
+	entry.memory = budget.Grant{} // w has reserved for both
+	w.entry = entry
+
+	// An earlier timestamp would count as garbage collected.
+	added := past.NewEntry(state, max(id.Until, timestamps.lowerBound()+1))
+	old, err := o.loadOldOutline(entry)
+	if err != nil || old.Clock.Covers(added.Clock) {
+		return err
+	}
+	merged, err := o.withOldValues(entry, vclock.MergeObjects(old, added))
+	if err != nil {
+		return err
+	}
+	entry.newValue = vclock.AppendObject(append(entry.newValue[:0], absentValue...), merged)
+	return o.replaceObject(entry, entry.newValue, old, merged)
+}
+
+// keptFrom returns the earliest past.ID.Until of the entries that a replica group keeps. It depends on no single
+// clock, and all owners reach it.
+func keptFrom(history ring.History, timestamps *gcTimestamps) uint64 {
+	return max(timestamps.collected.Load()+1, uint64(history.Keep)) - uint64(history.Keep)
+}
+
+var errBadEntryName = errors.New("invalid name of a history entry")
+
+// isObsoleteEntry reports whether the key of a write is an entry that was erased, or is no longer kept.
+func (o *Objects) isObsoleteEntry(w *keyWrite) (bool, error) {
+	if !past.IsValidName(w.key.Name) {
+		return false, errBadEntryName
+	}
+	if w.history.Keep == 0 { // the settings have arrived only just now
+		return false, &generationError{bucket: w.key.Bucket, state: ring.GenerationFuture}
+	}
+	id := past.ParseID(w.key.Name)
+	if id.Kind == past.Erasure {
+		return false, nil
+	}
+	if id.Until < keptFrom(w.history, &o.groups.getOrCreate(w.group).timestamps) {
+		return true, nil
+	}
+	erasedUpTo, err := o.erasedUpTo(w.group.Partition, w.key.Bucket, past.KeyOf(w.key.Name))
+	return id.IsErased(erasedUpTo), err
+}
+
+// erasedUpTo returns the time up to which a key is erased from a history bucket, or 0.
+func (o *Objects) erasedUpTo(partition int, bucket, name string) (uint64, error) {
+	key := o.groups.keyInPartition(partition, bucket, past.ErasureName(name))
+	stored, _, err := o.db.readStored(o.db.DB, key, record.AppendDataKey(nil, key))
+	return past.ErasedUpTo(stored.outline), err
+}

@@ -1,0 +1,104 @@
+package past
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// state is what the replicas of a quorum know about one state of a key.
+type state struct {
+	vclock.Object
+	isFinal    bool
+	isRestored bool
+
+	// Replicas that have missed writes disagree on when the state was replaced. Both times are
+	// math.MaxUint64 for a replica's current state.
+	firstUntil uint64
+	lastUntil  uint64
+}
+
+// reply is the merged answer of a quorum for one key of a view.
+type reply struct {
+	states []state // newest first; all that the quorum has after the time more
+	more   uint64  // 0 if no replica has left out a state
+
+	// These are versions of a register that include its chosen states, or are empty.
+	head       vclock.Object // the latest that a replica has
+	laterFinal vclock.Object // the first that was garbage collected after the view's time
+}
+
+// parseReply decodes the merge of the objects from NewReply, for a view at the given time.
+func parseReply(merged vclock.Object, at uint64) (r reply, err error) {
+	items, err := itemsOf(merged)
+	if err != nil {
+		return reply{}, err
+	}
+	var erasedUpTo, headCounter uint64
+	for _, item := range items {
+		var object vclock.Object
+		if item.State != nil {
+			if object, err = vclock.DecodeObject(item.State); err != nil {
+				return reply{}, err
+			}
+		}
+		switch {
+		case item.Kind == Erasure:
+			erasedUpTo = max(erasedUpTo, item.Time)
+		case item.Kind == More:
+			r.more = max(r.more, item.Time)
+		case item.Kind == Head && item.Counter > headCounter:
+			r.head = object
+			headCounter = item.Counter
+		case item.Kind == Final && item.Time > at:
+			r.laterFinal = object
+		case item.Kind != Head && len(object.Siblings) > 0:
+			r.add(item, object)
+		}
+	}
+
+	r.states = slices.DeleteFunc(r.states, func(s state) bool { return s.MaxTime() <= max(r.more, erasedUpTo) })
+	if r.more <= erasedUpTo {
+		r.more = 0
+	}
+	slices.SortFunc(r.states, func(a, b state) int { return vclock.CompareNewest(a.Siblings[0], b.Siblings[0]) })
+	r.addImpliedDelete(at)
+	return r, nil
+}
+
+// add adds an item, or merges it into the state with the same newest version.
+func (r *reply) add(item Item, object vclock.Object) {
+	until := cmp.Or(item.Until, math.MaxUint64)
+	i := slices.IndexFunc(r.states, func(s state) bool { return vclock.CompareNewest(s.Siblings[0], object.Siblings[0]) == 0 })
+	if i < 0 {
+		r.states = append(r.states, state{Object: object, isFinal: item.Kind == Final, isRestored: item.Restored, firstUntil: until, lastUntil: until})
+		return
+	}
+	s := &r.states[i]
+	if merged := vclock.MergeObjects(s.Object, object); len(merged.Siblings) > 0 {
+		s.Object = merged
+	}
+	s.isFinal = s.isFinal || item.Kind == Final
+	s.isRestored = s.isRestored && item.Restored
+	s.firstUntil = min(s.firstUntil, until)
+	s.lastUntil = max(s.lastUntil, until)
+}
+
+// addImpliedDelete completes a history from a backup. That has no tombstones, so if the state that has replaced the
+// newest one is missing, it was a delete, or has expired.
+func (r *reply) addImpliedDelete(at uint64) {
+	if len(r.states) == 0 {
+		return
+	}
+	newest := r.states[0]
+	wasReplaced := newest.firstUntil > newest.MaxTime() && newest.firstUntil <= at
+	if !newest.isRestored || newest.isFinal || !wasReplaced {
+		return
+	}
+	deleted := newest
+	deleted.Object, _ = newest.Put(newest.Siblings[0].Dot.Actor, newest.Clock, vclock.Sibling{Time: newest.firstUntil, Tombstone: true})
+	deleted.isFinal = true
+	r.states = slices.Insert(r.states, 0, deleted)
+}
