@@ -83,7 +83,7 @@ func (g *largeGroupScanner) findLargeGroups(ctx context.Context, partitions int,
 	var found []api.LargeGroup
 	for _, id := range slices.Sorted(maps.Keys(counts)) {
 		b := &groupedBucket{id: id, delimiter: g.bucket(id).Group, sampleStride: max(minSampleStride, counts[id]/groupSizeSamples)}
-		if b.delimiter == "" || counts[id] < minSampleStride {
+		if b.delimiter == "" || counts[id] < minSampleStride || ring.IsHistoryBucket(id) {
 			continue
 		}
 		for partition := range partitions {

@@ -112,7 +112,7 @@ func (d topologyDataAdapter) BucketSizes() (map[string]api.BucketSize, error) {
 	}
 	sizes := map[string]api.BucketSize{}
 	for id, keys := range counts {
-		if d.buckets.GenerationState(id) == ring.GenerationCurrent && !ring.IsHiddenBucket(id) {
+		if d.buckets.GenerationState(id) == ring.GenerationCurrent && ring.IsClientBucket(id) {
 			sizes[ring.BucketName(id)] = api.BucketSize{Keys: keys}
 		}
 	}

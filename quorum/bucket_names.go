@@ -42,7 +42,7 @@ func (c *Coordinator) BucketNames(ctx context.Context) ([]string, error) {
 
 	var names []string
 	for _, id := range ids {
-		if c.config.Buckets.GenerationState(id) == ring.GenerationCurrent && !ring.IsHiddenBucket(id) {
+		if c.config.Buckets.GenerationState(id) == ring.GenerationCurrent && ring.IsClientBucket(id) {
 			names = append(names, ring.BucketName(id))
 		}
 	}

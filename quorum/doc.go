@@ -79,6 +79,7 @@
 //	receipt.go, *errors.go      receipts and error messages
 //	batch*.go                   many keys with one message per node
 //	list*.go                    listings, range queries and index queries
+//	read_past.go, history.go    reads of a key's earlier states
 //	bucket_names.go             the buckets that a read quorum of every partition holds
 //	digests.go                  digests of the sectors of the ring, for incremental backups
 //	explain.go                  what each replica stores for a key

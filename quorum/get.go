@@ -24,6 +24,10 @@ import (
 func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions) (result ReadResult, err error) {
 	options.purpose = sampledRead
 	err = c.serveClientOperation(ctx, &c.reads, func(ctx context.Context) (e *request.Error) {
+		if options.At != 0 {
+			result, e = c.getAt(ctx, key, options)
+			return e
+		}
 		result, e = c.get(ctx, key, options)
 		if e != nil {
 			return e

@@ -114,7 +114,7 @@ func (f *filteredPager) replicasShouldFilter(batch *pager) bool {
 	_, isWholeBucket := batch.source.(*bucketSource)
 	settings := f.c.config.Buckets.Get(f.bucket)
 	hasPlainValues := settings.Type() != request.Linearizable && settings.Type() != request.Merging
-	return isWholeBucket && hasPlainValues && f.c.config.CheckProtocol(peer.ProtocolScanFilter) == nil
+	return isWholeBucket && hasPlainValues && f.options.At == 0 && f.c.config.CheckProtocol(peer.ProtocolScanFilter) == nil
 }
 
 // addDetails adds everything but the keys of a batch to the page.

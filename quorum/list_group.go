@@ -242,7 +242,7 @@ func (a *groupScanAttempt) send(ctx context.Context, i int, withObjects bool) {
 		deadline = halfway(sent, deadline) // hedging does not reach that replica within a short timeout
 	}
 
-	wantsValues := a.source.options.Values
+	wantsValues := a.source.options.Values && a.source.options.At == 0 // past values need a read
 	req := a.source.newScanRequest()
 	req.Partitions = []int{a.target.partition}
 	req.Page = &replica.PageQuery{Span: a.source.span, WithDigests: wantsValues, WithObjects: wantsValues && withObjects}

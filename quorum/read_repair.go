@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/past"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -161,6 +162,9 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 	observer := a.c.config.Observer
 	result := ReadResult{Object: version.ResolveSiblings(a.target.bucket.Type(), merged), Receipt: a.receipt(), Omitted: a.omittedNodes()}
 	result.latestTime = a.latestTime()
+	if past.IsView(a.target.key.Bucket) { // anti-entropy repairs the entries behind it
+		return result, nil
+	}
 	agreed := a.tally.ReplicasAgree()
 	if result.Receipt.Fallbacks > 0 {
 		observer.Event(EventFallbackRead, result.Receipt.Fallbacks)

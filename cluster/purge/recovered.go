@@ -25,8 +25,8 @@ func (p *Purger) RecoveredKeys() int64 { return p.recoveredKeys.Load() }
 // SaveUnmerged saves the values and deletes of an object that its owners have declined after a node's
 // removal. If it returns nil, they are on the disks of a quorum. Repeating it adds nothing.
 func (p *Purger) SaveUnmerged(ctx context.Context, key ring.Key, object vclock.Object) error {
-	if ring.IsHiddenBucket(key.Bucket) {
-		return nil // the slots and tokens of transactions are of no use outside the protocol
+	if !ring.IsClientBucket(key.Bucket) {
+		return nil // the slots and tokens of transactions, and history entries, are of no use in another bucket
 	}
 	values, err := p.valuesToSave(ctx, object)
 	if err != nil {

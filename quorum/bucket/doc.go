@@ -6,6 +6,7 @@
 //	change.go       Update, Reset and Drop, and waiting for a change in progress
 //	generations.go  which generations of a bucket have ended
 //	hidden.go       the internal buckets of transactions
+//	history.go      the history of a bucket, and the buckets that derive from it
 //	encoding.go     the format in which a layout stores the settings
 //
 // # Invariants
