@@ -445,6 +445,9 @@ func (s registry) Resolve(bucket string) (string, request.Bucket) {
 	return bucket, s.f.settingsOf(bucket)
 }
 
+// Histories is empty, because the tests of history need real nodes.
+func (registry) Histories() map[string]ring.History { return nil }
+
 func (s registry) All() map[string]request.Bucket {
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
@@ -625,6 +628,14 @@ func (f *replica) Buckets(int) ([]string, error) {
 	}
 	return slices.Sorted(maps.Keys(names)), nil
 }
+
+func (*replica) History(context.Context, ring.Key, uint64, int, quorum.ReadOptions) (quorum.HistoryPage, error) {
+	return quorum.HistoryPage{}, errNoHistory
+}
+
+func (*replica) AwaitPast(context.Context, string, uint64) error { return errNoHistory }
+
+var errNoHistory = request.Reject(api.CodeInvalidArgument, "the bucket keeps no history")
 
 func (f *replica) BucketNames(context.Context) ([]string, error) { return f.Buckets(0) }
 

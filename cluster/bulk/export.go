@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/bulk/input"
@@ -48,6 +49,8 @@ type ExportOptions struct {
 	Level      string // consistency level; "" means CompleteLevel; must be "" with Salvage
 	Salvage    bool   // read all live replicas, without a quorum
 	ValuesOnly bool   // write one value per line, and skip those that are not JSON
+
+	At time.Time // unless it is zero, export the bucket as it was then
 }
 
 // ExportProgress counts what an export has written.
@@ -93,6 +96,9 @@ func (e *Export) Run(ctx context.Context, w io.Writer) error {
 	}
 	if e.options.Fields != "" {
 		query.Set("fields", e.options.Fields)
+	}
+	if !e.options.At.IsZero() {
+		query.Set("at", e.options.At.UTC().Format(time.RFC3339Nano))
 	}
 	if e.options.Salvage {
 		query.Set("salvage", "true")

@@ -34,6 +34,8 @@ type BatchQuery struct {
 	fullReceipt bool // list each replica in the receipts
 	large       bool // the batch is a single restore, which may exceed the usual size limit
 	view        view // of the values that gets return
+
+	at uint64 // the past time that gets read, in nanoseconds since 1970, or 0
 }
 
 // ParseBatchQuery parses the parameters of Handlers.Batch.
@@ -44,6 +46,10 @@ func ParseBatchQuery(c *call.Call) BatchQuery {
 	query.fullReceipt = c.Query.OneOf("receipt", "full") != ""
 	query.large = c.Query.Bool("large")
 	query.view.fields = parseFields(&c.Query)
+	query.at = parsePastTime(&c.Query, "at")
+	if query.at != 0 && query.levels.sloppy == quorum.Yes {
+		c.Query.RecordError(problem.Invalid("fallback replicas do not keep the past: omit sloppy"))
+	}
 	return query
 }
 
@@ -95,6 +101,15 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	}
 	if query.large && !operations.isSingleRestore() {
 		return problem.Invalid(`large=true is only for a batch with one "restore": omit it`)
+	}
+
+	if query.at != 0 {
+		if len(operations.writes) > 0 {
+			return problem.Invalid(`with at, a batch can only read: send only valid "get" operations`)
+		}
+		if err := h.config.Coordinator.AwaitPast(ctx, c.BucketID, query.at); err != nil {
+			return err
+		}
 	}
 
 	used := query.levels
@@ -196,8 +211,12 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 			Options: quorum.ReadOptions{
 				R:           query.levels.r,
 				Sloppy:      query.levels.sloppy,
+				At:          query.at,
 				FullReceipt: query.fullReceipt,
 			},
+		}
+		if read.Err == nil && op.Context != "" && query.at != 0 {
+			read.Err = problem.Invalid(sessionInPast)
 		}
 		if read.Err == nil && op.Context != "" {
 			read.Options.Session, read.Err = decodeContext(c, op.Context)
@@ -334,7 +353,7 @@ func encodeBatchReadResult(c *call.Call, read *quorum.Read, fullReceipt bool, vi
 	c.Key = read.Key.Name
 	err := read.Err
 	if err == nil && read.Result.Object.CountValues() == 0 {
-		err = keyNotFound(c, &read.Result, fullReceipt)
+		err = keyNotFound(c, &read.Result, read.Options.At, fullReceipt)
 	}
 	if err != nil {
 		p := operationProblem(c, err)

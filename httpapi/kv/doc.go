@@ -20,6 +20,7 @@
 //	conditions.go     contexts, conditional headers, idempotency keys
 //	get.go, etag.go   GET and HEAD of a key
 //	put.go            PUT, PATCH and DELETE of a key
+//	history.go        the earlier versions of a key, and erasing them
 //	batch.go          batches; restore.go has their "restore" operation
 //	txn.go            transactions
 //	list.go           listings and index searches

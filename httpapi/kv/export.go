@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -24,6 +25,7 @@ type ExportQuery struct {
 	salvage  bool
 	where    string
 	fields   string
+	at       time.Time // zero means the present
 }
 
 // ParseExportQuery parses the parameters of Handlers.Export. It sets c.Prefix, on which authorization
@@ -35,6 +37,9 @@ func ParseExportQuery(c *call.Call) ExportQuery {
 		level:    parseReadLevel(&c.Query),
 		siblings: c.Query.OneOf("siblings", bulk.AllSiblings, bulk.NewestSibling, bulk.FailOnSiblings),
 		salvage:  c.Query.Bool("salvage"),
+	}
+	if at := parsePastTime(&c.Query, "at"); at != 0 {
+		query.at = timestampToTime(at)
 	}
 	if parseWhere(&c.Query) != nil {
 		query.where = c.Query.String("where")
@@ -120,6 +125,7 @@ func exportKeys(ctx context.Context, c *call.Call, engine bulk.Engine, query Exp
 		Siblings: query.siblings,
 		Level:    query.level.String(),
 		Salvage:  query.salvage,
+		At:       query.at,
 	})
 	if err := export.Run(ctx, out); err != nil {
 		return err

@@ -36,6 +36,13 @@ func (h *Handlers) Get(c *call.Call, query KeyQuery) error {
 	}
 
 	scheduler := pipeline.SchedulerOf(c.Response.Writer())
+	if scheduler != nil && query.readsPast() {
+		scheduler.Detach()
+		scheduler = nil
+	}
+	if query.history.limit != 0 {
+		return h.getHistory(c, &query, options)
+	}
 	var result quorum.ReadResult
 	if query.wait > 0 && len(c.Request.Header["If-None-Match"]) > 0 {
 		if scheduler != nil {
@@ -63,12 +70,16 @@ func (h *Handlers) readOptions(c *call.Call, query *KeyQuery) (quorum.ReadOption
 	options := quorum.ReadOptions{
 		R:           query.levels.r,
 		Sloppy:      query.levels.sloppy,
+		At:          query.at,
 		FullReceipt: query.fullReceipt || h.config.TraceReplicas,
 		Memory:      &c.Memory,
 	}
 	token, hasToken, err := contextToken(c.Request.Header, query)
 	if err != nil || !hasToken {
 		return options, err
+	}
+	if query.readsPast() {
+		return options, problem.Invalid(sessionInPast)
 	}
 	options.Session, err = decodeContext(c, token)
 	return options, err
@@ -79,7 +90,7 @@ func (h *Handlers) readOptions(c *call.Call, query *KeyQuery) (quorum.ReadOption
 func sendReadResult(c *call.Call, query *KeyQuery, result *quorum.ReadResult) error {
 	valueCount := result.Object.CountValues()
 	if valueCount == 0 {
-		return keyNotFound(c, result, query.fullReceipt)
+		return keyNotFound(c, result, query.at, query.fullReceipt)
 	}
 
 	if query.raw && valueCount > 1 {
@@ -107,8 +118,9 @@ func sendReadResult(c *call.Call, query *KeyQuery, result *quorum.ReadResult) er
 	return nil
 }
 
-// keyNotFound returns the problem for a key that was never written, was deleted, or has expired.
-func keyNotFound(c *call.Call, result *quorum.ReadResult, fullReceipt bool) error {
+// keyNotFound returns the problem for a key that was never written, was deleted, or has expired. at is
+// that of the read.
+func keyNotFound(c *call.Call, result *quorum.ReadResult, at uint64, fullReceipt bool) error {
 	p := &api.Problem{
 		Code:    api.CodeKeyNotFound,
 		Reason:  "never_written",
@@ -122,6 +134,9 @@ func keyNotFound(c *call.Call, result *quorum.ReadResult, fullReceipt bool) erro
 		p.Reason = "deleted"
 		p.Detail = "the key was deleted, or has expired; a write creates it again"
 		p.Context = c.Tokens.Encode(c.BucketID, c.Key, result.Object.Context())
+	}
+	if at != 0 {
+		p.Detail = "the key had no value at that time, or that value has expired or was erased"
 	}
 	return p
 }

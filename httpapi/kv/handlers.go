@@ -31,6 +31,8 @@ type Coordinator interface {
 	Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Grant) error
 
 	List(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
+	History(ctx context.Context, key ring.Key, upTo uint64, limit int, options quorum.ReadOptions) (quorum.HistoryPage, error)
+	AwaitPast(ctx context.Context, bucket string, at uint64) error
 	BucketNames(ctx context.Context) ([]string, error)
 	Digests(ctx context.Context, bucket string, r request.Level, sectors []int) (api.Digests, error)
 	Explain(ctx context.Context, key ring.Key, memory *budget.Grant) (quorum.Explanation, error)
@@ -48,6 +50,7 @@ type Buckets interface {
 	// Every request calls it, so it must not take a lock.
 	Resolve(name string) (id string, settings request.Bucket)
 	All() map[string]request.Bucket
+	Histories() map[string]ring.History
 	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
 	Reset(ctx context.Context, name string, check func(current request.Bucket) error) error
 	Drop(ctx context.Context, name string, check func(current request.Bucket) error) error

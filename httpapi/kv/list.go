@@ -52,6 +52,12 @@ func ParseListQuery(c *call.Call) ListQuery {
 	options.Cursor = params.String("cursor")
 	options.Values = params.Bool("values")
 	options.Salvage = params.Bool("salvage")
+	options.At = parsePastTime(params, "at")
+	options.ChangedSince = parsePastTime(params, "changed_since")
+	options.ChangedUntil = parsePastTime(params, "changed_until")
+	if options.ChangedUntil != 0 && (options.ChangedSince == 0 || options.ChangedUntil < options.ChangedSince) {
+		params.RecordError(problem.Invalid("changed_until needs a changed_since that is not later"))
+	}
 	parseSectors(params, options)
 	options.Where = parseWhere(params)
 	query.view = parseView(params)

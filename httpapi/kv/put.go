@@ -89,6 +89,9 @@ func (h *Handlers) Delete(c *call.Call, query KeyQuery) error {
 	if err != nil {
 		return err
 	}
+	if query.erase {
+		return h.erase(c, &query, options)
+	}
 	return h.writeAndRespond(c, &query, request.Value{Delete: true}, options)
 }
 

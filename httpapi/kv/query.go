@@ -17,7 +17,7 @@ import (
 const neverExpires time.Duration = -1
 
 // KeyQuery holds the parameters of a request on one key. Reads and writes accept the same ones,
-// except for "wait", "preview", "fields" and "expires", and ignore those that do not apply to them.
+// except for "wait", "preview", "fields", "expires" and those for history, and ignore those that do not apply to them.
 type KeyQuery struct {
 	levels      consistencyLevels
 	context     string        // token from the "context" parameter
@@ -28,6 +28,9 @@ type KeyQuery struct {
 	expiry      uint64        // replaces ttl with a time in nanoseconds since 1970, unless it is 0
 	wait        time.Duration // how long a long poll waits for a change; 0 means no long poll
 	view        view
+	at          uint64 // the past time to read, in nanoseconds since 1970, or 0
+	history     historyQuery
+	erase       bool // a delete also removes the history
 }
 
 // ParseReadQuery parses the parameters of Handlers.Get.
@@ -35,6 +38,7 @@ func ParseReadQuery(c *call.Call) KeyQuery {
 	query := ParseWriteQuery(c)
 	query.wait = c.Query.Timeout("wait")
 	query.view = parseView(&c.Query)
+	parsePastOfKey(&c.Query, &query)
 	if query.raw {
 		c.RefusePretty("raw=true, which returns the exact bytes of a value")
 	}
@@ -63,7 +67,14 @@ func ParsePutQuery(c *call.Call) KeyQuery {
 	return query
 }
 
-// ParseWriteQuery parses the parameters of Handlers.Patch and Delete.
+// ParseDeleteQuery parses the parameters of Handlers.Delete.
+func ParseDeleteQuery(c *call.Call) KeyQuery {
+	query := ParseWriteQuery(c)
+	query.erase = c.Query.Bool("erase")
+	return query
+}
+
+// ParseWriteQuery parses the parameters of Handlers.Patch.
 func ParseWriteQuery(c *call.Call) KeyQuery {
 	params := &c.Query
 	var query KeyQuery
