@@ -130,6 +130,17 @@ func (r RestoreRequest) IsNarrow() bool {
 	return r.Keys != nil || r.ChangedSince != "" || r.ChangedUntil != ""
 }
 
+// UndoRequest is the body of POST /v1/undo/{bucket}.
+type UndoRequest struct {
+	// Since and Until select the changes, and include their ends. They are written like RestoreRequest.ChangedSince.
+	Since     string `json:"since"`
+	Until     string `json:"until,omitempty"`     // "" means the start of the undo
+	Prefix    string `json:"prefix,omitempty"`    // only keys that start with it
+	Keys      []Key  `json:"keys,omitzero"`       // only these keys
+	Overwrite bool   `json:"overwrite,omitempty"` // also revert keys that were written again after Until
+	DryRun    bool   `json:"dry_run,omitempty"`   // only report what would be reverted
+}
+
 // JobKind says what a job does.
 type JobKind string
 
@@ -138,6 +149,7 @@ const (
 	JobBackup   JobKind = "backup"
 	JobRestore  JobKind = "restore"
 	JobDeletion JobKind = "deletion" // of a backup
+	JobUndo     JobKind = "undo"
 )
 
 // JobState says whether a job has ended, and how.
@@ -162,7 +174,7 @@ type Jobs struct {
 	Jobs []Job `json:"jobs"` // newest first; only the first can be running
 }
 
-// Job is a backup, a restore or a deletion that the cluster runs.
+// Job is a backup, a restore, a deletion or an undo that the cluster runs.
 type Job struct {
 	ResponseMeta
 	ID        string     `json:"id"`
@@ -180,6 +192,12 @@ type Job struct {
 	BackupRequest  BackupRequest  `json:"backup_request,omitzero"`
 	RestoreRequest RestoreRequest `json:"restore_request,omitzero"`
 
+	// For an undo.
+	Bucket      string      `json:"bucket,omitempty"`
+	UndoRequest UndoRequest `json:"undo_request,omitzero"`
+	// Reversal is the request that undoes what the job has written. It is zero if that is nothing, or unknown.
+	Reversal UndoRequest `json:"reversal,omitzero"`
+
 	Progress JobProgress `json:"progress"`
 	Error    string      `json:"error,omitempty"` // why it did not succeed, and what to do
 	Warnings []string    `json:"warnings,omitempty"`
@@ -189,6 +207,8 @@ type Job struct {
 	CreatedUsers []string `json:"created_users,omitempty"`
 	// WouldRestore names the first keys that a dry run would write, as BUCKET/KEY. Only admins see it.
 	WouldRestore []string `json:"would_restore,omitempty"`
+	// SparedKeys names the first keys that an undo has spared, as BUCKET/KEY. Only admins see it.
+	SparedKeys []string `json:"spared_keys,omitempty"`
 }
 
 // JobProgress counts the work of a job's current attempt.
@@ -206,10 +226,11 @@ type JobProgress struct {
 	Pruned     int   `json:"pruned,omitempty"`      // backups that were removed
 	FreedBytes int64 `json:"freed_bytes,omitempty"` // size of the files that were removed
 
-	// For a restore. They add up to Keys.
-	Restored  int64 `json:"restored,omitempty"`  // keys written
+	// For a restore or an undo. They add up to Keys.
+	Restored  int64 `json:"restored,omitempty"`  // keys that were given a value
+	Deleted   int64 `json:"deleted,omitempty"`   // keys that an undo has deleted, because they had no value before
 	Skipped   int64 `json:"skipped,omitempty"`   // keys that keep another value; see Overwrite
-	Unchanged int64 `json:"unchanged,omitempty"` // keys that already had the backup's value
+	Unchanged int64 `json:"unchanged,omitempty"` // keys that already had the wanted value
 	Spared    int64 `json:"spared,omitempty"`    // keys that changed outside the selected times
 	Expired   int64 `json:"expired,omitempty"`   // keys whose saved values have expired; see NoExpiry
 	Failed    int64 `json:"failed,omitempty"`    // keys that could not be written

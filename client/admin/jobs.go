@@ -28,6 +28,12 @@ func StartRestore(ctx context.Context, c *client.Client, id string, options api.
 	return do[api.Job](ctx, c, request, options)
 }
 
+// StartUndo starts to undo changes in a bucket that keeps history, and does not wait for the end.
+func StartUndo(ctx context.Context, c *client.Client, bucket string, options api.UndoRequest) (*api.Job, error) {
+	request := client.Request{Method: http.MethodPost, Path: "/v1/undo/" + url.PathEscape(bucket), Timed: true}
+	return do[api.Job](ctx, c, request, options)
+}
+
 // BackupChangeOptions are the options of the requests that keep, release or delete a backup.
 type BackupChangeOptions struct {
 	// Force allows the change in a location that belongs to another cluster.
@@ -58,7 +64,7 @@ func KeepBackup(ctx context.Context, c *client.Client, id string, until time.Tim
 	return do[api.KeptBackup](ctx, c, options.request(http.MethodPatch, id), change)
 }
 
-// Jobs lists the recent backups, restores and deletions that the cluster has run.
+// Jobs lists the recent backups, restores, deletions and undos that the cluster has run.
 func Jobs(ctx context.Context, c *client.Client) (*api.Jobs, error) {
 	return get[api.Jobs](ctx, c, "/v1/jobs")
 }
