@@ -131,6 +131,10 @@ func TestDescribedRequests(t *testing.T) {
 				if slices.Contains([]string{"by", "is", "from", "to"}, p.Value.Name) { // need an index or groups
 					continue
 				}
+				needsHistory := slices.Contains([]string{"at", "history", "changed_since", "changed_until"}, p.Value.Name)
+				if needsHistory || operation.OperationID == "get" && (p.Value.Name == "limit" || p.Value.Name == "cursor") {
+					continue
+				}
 				if value, ok := given[p.Value.Name]; ok {
 					send(bodies[0], p.Value.Name, value)
 					continue

@@ -122,16 +122,23 @@ func (v *Validator) Check(req *http.Request, reqBody []byte, resp *http.Response
 		r := cmp.Or(route.Operation.Responses.Status(resp.StatusCode), route.Operation.Responses.Default())
 		return headers(r.Value, resp.Header)
 	}
+	isHistory := resp.StatusCode < 300 && req.URL.Query().Get("history") == "true"
 	answer := &openapi3filter.ResponseValidationInput{
 		RequestValidationInput: input, Status: resp.StatusCode, Header: resp.Header,
 		Body: io.NopCloser(bytes.NewReader(respBody)),
 		Options: &openapi3filter.Options{
 			IncludeResponseStatus: true,
 			ExcludeResponseBody: resp.StatusCode < 300 && req.URL.Query().Get("raw") == "true" ||
-				isLines(resp.Header),
+				isHistory || isLines(resp.Header),
 		},
 	}
 	err := openapi3filter.ValidateResponse(ctx, answer)
+	if err == nil && isHistory {
+		var page any
+		if err = json.Unmarshal(respBody, &page); err == nil {
+			err = v.doc.Components.Schemas["KeyHistory"].Value.VisitJSON(page, openapi3.EnableJSONSchema2020())
+		}
+	}
 	if err == nil && isLines(resp.Header) {
 		err = lines(route, resp.StatusCode, respBody)
 	}

@@ -22,6 +22,7 @@ var shapes = []struct {
 }{
 	{api.Receipt{}, "ReadReceipt WriteReceipt"},
 	{api.Object{}, "ReadResult WriteResult"},
+	{api.KeyHistory{}, "KeyHistory"},
 	{api.ReplicaReceipt{}, "ReplicaReceipt"},
 	{api.Bucket{}, "Bucket"},
 	{api.Bucket{}, "BucketChange"},
