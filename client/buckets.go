@@ -31,6 +31,16 @@ type BucketConfig struct {
 	Backup      *bool         `json:"backup,omitzero"`
 	// KeepChanges is how long the tokens of Client.Changes last; 0 turns that off. It is a preview.
 	KeepChanges *time.Duration `json:"-"`
+	// KeepHistory is how long earlier versions stay readable. A shorter time discards the older ones, and 0 all.
+	KeepHistory *time.Duration `json:"-"`
+}
+
+// encodeRetention returns "" for a setting that stays as it is.
+func encodeRetention(d *time.Duration) string {
+	if d == nil {
+		return ""
+	}
+	return d.String()
 }
 
 // ConfigureBucket changes the settings of a bucket, and returns all of them. It needs the manage grant.
@@ -42,15 +52,12 @@ func (c *Client) ConfigureBucket(ctx context.Context, bucket string, config Buck
 	if err := cmp.Or(c.options.rejectAll("ConfigureBucket"), checkTTL("BucketConfig.TTL", config.TTL)); err != nil {
 		return nil, err
 	}
-	keepChanges := ""
-	if config.KeepChanges != nil {
-		keepChanges = config.KeepChanges.String()
-	}
 	body, err := json.Marshal(struct {
 		BucketConfig
 		TTL         string `json:"ttl,omitzero"`
 		KeepChanges string `json:"keep_changes,omitzero"`
-	}{config, encodeTTL(config.TTL), keepChanges})
+		KeepHistory string `json:"keep_history,omitzero"`
+	}{config, encodeTTL(config.TTL), encodeRetention(config.KeepChanges), encodeRetention(config.KeepHistory)})
 	if err != nil {
 		return nil, invalidArgument(fmt.Sprintf("encode the settings: %v", err))
 	}

@@ -53,9 +53,9 @@ func TestConfigureBucketSendsOnlyWhatIsSet(t *testing.T) {
 		body, _ = io.ReadAll(r.Body)
 		io.WriteString(w, `{}`)
 	})
-	_, err := c.ConfigureBucket(t.Context(), "b", BucketConfig{DW: "0", Sloppy: new(false), TTL: NoExpiry, Index: []string{}})
+	_, err := c.ConfigureBucket(t.Context(), "b", BucketConfig{DW: "0", Sloppy: new(false), TTL: NoExpiry, Index: []string{}, KeepHistory: new(time.Duration(0))})
 	require.NoError(t, err)
-	assert.JSONEq(t, `{"dw":0,"sloppy":false,"ttl":"0s","index":[]}`, string(body))
+	assert.JSONEq(t, `{"dw":0,"sloppy":false,"ttl":"0s","index":[],"keep_history":"0s"}`, string(body))
 }
 
 func TestConfigureBucketNeedsASetting(t *testing.T) {

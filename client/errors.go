@@ -145,6 +145,12 @@ func IsOutOfBounds(err error) bool {
 	return errors.As(err, &e) && e.Code == api.CodeOutOfBounds && e.Outcome == api.NotApplied
 }
 
+// IsOutsideHistory reports whether a read was refused because the bucket keeps no history, or none for that time.
+func IsOutsideHistory(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && e.Reason == api.ReasonOutsideHistory
+}
+
 // errorFromResponse converts an unsuccessful response to an Error. If the body is not a problem
 // document, its text becomes the detail.
 func errorFromResponse(from string, r Request, resp *http.Response, body []byte) *Error {

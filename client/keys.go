@@ -61,6 +61,9 @@ type Options struct {
 	// Fields cuts the values of gets, batches, listings and queries down to these paths: "name,address.city".
 	// Their context is then api.Partial, which writes refuse. Other calls and the gets of a Session refuse it.
 	Fields string
+	// At, unless it is zero, makes gets, batches of gets, listings and counts read the bucket as it was then. That
+	// needs BucketConfig.KeepHistory; see IsOutsideHistory. Such reads are not part of a Session. Other calls refuse it.
+	At time.Time
 
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
 	// exist, or must still have this Object.Context. Otherwise nothing is written, and
@@ -122,6 +125,7 @@ func (c *Client) newKeyRequest(method, bucket, key string) Request {
 	if o.TTL != 0 {
 		r.Query.Set("ttl", encodeTTL(o.TTL))
 	}
+	setTime(r.Query, "at", o.At)
 	if o.FullReceipt {
 		r.Query.Set("receipt", "full")
 	}
@@ -141,7 +145,7 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 		return nil, err
 	}
 	isWrite := !isRead(r.Method)
-	if err := o.rejectFields("a write"); err != nil && isWrite {
+	if err := cmp.Or(o.rejectFields("a write"), o.rejectPast("a write")); err != nil && isWrite {
 		return nil, err
 	}
 	causalContext := cmp.Or(o.Context, c.session.context(r.Path, r.Method))
@@ -202,6 +206,7 @@ func (c *Client) Get(ctx context.Context, bucket, key string) (*api.Object, erro
 	if key == "" {
 		return nil, invalidArgument("the key is empty")
 	}
+	c = c.withoutSessionInPast()
 	r := c.newKeyRequest(http.MethodGet, bucket, key)
 	if err := c.selectFields(r.Query); err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/url"
 	"strconv"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -17,11 +18,14 @@ import (
 // are all keys. A key that exists throughout the listing is yielded exactly once. An error ends the
 // sequence.
 //
-// List, Scan, Group and Find, and their forms for one page, honor the options R, Sloppy and Where, and Fields if
+// List, Scan, Group and Find, and their forms for one page, honor the options R, Sloppy, At and Where, and Fields if
 // they return values. They refuse IfAbsent, IfMatch, Context, Once, ReturnValue and FullReceipt. Each page
 // has its own time limit.
 func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[string, error] {
-	query := url.Values{}
+	return c.listKeys(ctx, bucket, prefix, url.Values{})
+}
+
+func (c *Client) listKeys(ctx context.Context, bucket, prefix string, query url.Values) iter.Seq2[string, error] {
 	setUnlessEmpty(query, "prefix", prefix)
 	return func(yield func(string, error) bool) {
 		for key, err := range paginate[api.Key](ctx, c, bucket, query, math.MaxInt, api.MaxPageKeys) {
@@ -182,6 +186,13 @@ func setUnlessEmpty(query url.Values, name, value string) {
 	}
 }
 
+// setTime sets an optional parameter, with all its digits.
+func setTime(query url.Values, name string, t time.Time) {
+	if !t.IsZero() {
+		query.Set(name, t.UTC().Format(time.RFC3339Nano))
+	}
+}
+
 // paginate yields up to limit elements of a listing, and requests size of them per page.
 func paginate[T any](ctx context.Context, c *Client, bucket string, query url.Values, limit, size int) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
@@ -225,6 +236,7 @@ func (c *Client) sendListing(ctx context.Context, r Request, cursor string, out 
 	setUnlessEmpty(query, "r", c.options.R)
 	setUnlessEmpty(query, "where", c.options.Where)
 	setUnlessEmpty(query, "fields", c.options.Fields)
+	setTime(query, "at", c.options.At)
 	if c.options.Sloppy != nil {
 		query.Set("sloppy", strconv.FormatBool(*c.options.Sloppy))
 	}

@@ -51,6 +51,14 @@ func (o *Options) rejectFields(call string) error {
 	return nil
 }
 
+// rejectPast returns an error if At is set, so that nothing is written or decided on the basis of an earlier state.
+func (o *Options) rejectPast(call string) error {
+	if !o.At.IsZero() {
+		return unsupportedOptionError(call, "At", "leave it out; only gets, listings and counts can read the past")
+	}
+	return nil
+}
+
 // rejectAll returns an error if any option is set.
 func (o *Options) rejectAll(call string) error {
 	if *o != (Options{}) {
@@ -90,7 +98,7 @@ func (o *Options) checkWatch(call string) error {
 	if o.Sloppy != nil {
 		return unsupportedOptionError(call, "Sloppy", "leave it out; a watch never reads from fallback replicas")
 	}
-	return cmp.Or(o.checkListing(call), o.rejectFilters(call))
+	return cmp.Or(o.checkListing(call), o.rejectFilters(call), o.rejectPast(call))
 }
 
 func (o *Options) checkLock() error {
@@ -103,7 +111,7 @@ func (o *Options) checkLock() error {
 	}
 	others := *o
 	others.Once = false // the writes of a lock always have an idempotency key
-	return cmp.Or(others.rejectSingleKeyOptions(call, "leave it out"), o.rejectFilters(call))
+	return cmp.Or(others.rejectSingleKeyOptions(call, "leave it out"), o.rejectFilters(call), o.rejectPast(call))
 }
 
 func (o *Options) checkUpdate() error {
@@ -114,7 +122,7 @@ func (o *Options) checkUpdate() error {
 	case o.IfMatch != "":
 		return unsupportedOptionError("Update", "IfMatch", advice)
 	}
-	return o.rejectFilters("Update")
+	return cmp.Or(o.rejectFilters("Update"), o.rejectPast("Update"))
 }
 
 func (o *Options) checkTxn(call string) error {
@@ -135,7 +143,7 @@ func (o *Options) checkTxn(call string) error {
 	others := *o
 	others.Once = false // a transaction always has an idempotency key
 	others.ReturnValue = false
-	return cmp.Or(others.rejectSingleKeyOptions(call, "leave it out; each key of a transaction has its own condition"), o.rejectFilters(call))
+	return cmp.Or(others.rejectSingleKeyOptions(call, "leave it out; each key of a transaction has its own condition"), o.rejectFilters(call), o.rejectPast(call))
 }
 
 func (o *Options) checkTransact() error {

@@ -21,11 +21,16 @@ func TestUnsupportedOptionsAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		calls := map[string]func(*Client) error{
-			"Batch":  func(c *Client) error { return batchOf(api.Operation{Key: "k"})(ctx, c) },
-			"GetAll": func(c *Client) error { return firstError(c.GetAll(ctx, "b", []string{"k"})) },
-			"List":   func(c *Client) error { return firstError(c.List(ctx, "b", "")) },
-			"Group":  func(c *Client) error { return firstError(c.Group(ctx, "b", "g/", Range{})) },
-			"Watch":  func(c *Client) error { return firstError(c.Watch(ctx, "b", "")) },
+			"Batch":   func(c *Client) error { return batchOf(api.Operation{Key: "k"})(ctx, c) },
+			"GetAll":  func(c *Client) error { return firstError(c.GetAll(ctx, "b", []string{"k"})) },
+			"List":    func(c *Client) error { return firstError(c.List(ctx, "b", "")) },
+			"Group":   func(c *Client) error { return firstError(c.Group(ctx, "b", "g/", Range{})) },
+			"Watch":   func(c *Client) error { return firstError(c.Watch(ctx, "b", "")) },
+			"History": func(c *Client) error { return firstError(c.History(ctx, "b", "k")) },
+			"Commit": func(c *Client) error {
+				_, err := c.Commit(ctx, nil)
+				return err
+			},
 			"Lock": func(c *Client) error {
 				_, err := c.Lock(ctx, "b", "k", nil)
 				return err
@@ -58,6 +63,7 @@ func TestUnsupportedOptionsAreRefused(t *testing.T) {
 			"Sloppy":      {Options{Sloppy: new(true)}, "Watch"},
 			"TTL":         {Options{TTL: -1}, "Lock"},
 			"Where":       {Options{Where: `{"a":1}`}, "Get Delete Batch GetAll Watch Lock Update"},
+			"At":          {Options{At: time.Now()}, "Delete Watch Lock Update Commit History"},
 			"Fields":      {Options{Fields: "a"}, "Delete Batch List Watch Lock Update"},
 		} {
 			for call := range strings.FieldsSeq(test.calls) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -74,7 +73,7 @@ func (c *Client) replace(ctx context.Context, bucket, key string, read *api.Obje
 	r := writer.newPutRequest(bucket, key, value)
 	if options.TTL == 0 {
 		latest := slices.MaxFunc(read.Values, func(a, b api.Value) int { return a.Expires.Compare(b.Expires) })
-		r.Query.Set("expires", latest.Expires.UTC().Format(time.RFC3339Nano))
+		setTime(r.Query, "expires", latest.Expires)
 	}
 	return writer.sendKeyRequest(ctx, r)
 }
