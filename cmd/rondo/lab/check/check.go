@@ -12,7 +12,7 @@ import (
 // Rule names a guarantee that a history can violate.
 type Rule string
 
-// The rules. docs/testing.md describes them for readers of a failed run.
+// The rules. docs/verify.md describes them for readers of a failed run.
 const (
 	// an acknowledged put is neither among the final versions nor replaced
 	Lost Rule = "lost"
