@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import copy
+import json
 import math
 import os
 import ssl
@@ -31,6 +32,7 @@ from ._errors import (
     result_expired,
 )
 from ._failover import MAX_TRIES, NETWORK_ERRORS, Cluster, is_callers_timeout, network_error
+from ._history import encode_time, past_versions, run_job
 from ._idempotency import SenderPool
 from ._limiter import Call
 from ._listing import Watcher, count_keys, entry_pages, key_pages, log_watch_error, read_page
@@ -44,7 +46,9 @@ from ._model import (
     Entry,
     Key,
     Level,
+    Moment,
     Page,
+    PastVersion,
     TxnResult,
     Unset,
     Where,
@@ -78,6 +82,7 @@ from ._wire import (
     encode_duration,
     encode_fields,
     encode_json,
+    encode_key,
     encode_ttl,
     is_revision,
     key_request,
@@ -203,6 +208,7 @@ class AsyncClient:
         key: Key,
         *,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
         context: str | Unset = UNSET,
@@ -213,14 +219,17 @@ class AsyncClient:
         Args:
             fields: Return only these paths of each value. Writes refuse the context of the result.
                 A session refuses this option.
+            at: Read the key as it was then, in a bucket with keep_history. Listings and batches of
+                gets take it too. Such reads are not part of a session.
             r: How many replicas must respond.
             sloppy: Whether fallback replicas may stand in for those that are down.
             context: Return a state at least as new as the result that had this context.
             full_receipt: Add each replica's result to the receipt.
         """
         request = key_request("GET", bucket, key, r=r, **_parameters(sloppy, full_receipt))
-        request.query |= self._selection(fields)
-        set_header(request, "Rondo-Context", self._context(bucket, key, context, "GET"))
+        db = self._reader(at)
+        request.query |= db._selection(at, fields)
+        set_header(request, "Rondo-Context", db._context(bucket, key, context, "GET"))
         try:
             document = await self._send(request)
         except NotAppliedError as error:
@@ -228,7 +237,7 @@ class AsyncClient:
                 raise
             document = error.problem
         entry = decode_entry(bucket, key_text(key), document)
-        self._remember(entry, is_absent=not entry.exists)
+        db._remember(entry, is_absent=not entry.exists)
         return entry
 
     async def put(
@@ -380,6 +389,7 @@ class AsyncClient:
         prefix: Key = "",
         *,
         where: Where | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> AsyncGenerator[str, None]:
@@ -388,7 +398,7 @@ class AsyncClient:
         where is a filter on their values, such as {"city": "Paris", "price": {"$lt": 10}}.
         """
         query = {"prefix": key_text(prefix) or None, "r": r, "sloppy": sloppy}
-        return self._flatten(key_pages(self._cluster, bucket, query | self._filter(where)))
+        return self._flatten(key_pages(self._cluster, bucket, query | self._filter(at, where)))
 
     def scan(
         self,
@@ -397,12 +407,13 @@ class AsyncClient:
         *,
         where: Where | None = None,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> AsyncGenerator[Entry, None]:
         """Yield the entries of the keys that list yields. See get for fields."""
         query = {"prefix": key_text(prefix) or None, "values": True, "r": r, "sloppy": sloppy}
-        query |= self._filter(where, fields)
+        query |= self._filter(at, where, fields)
         return self._flatten(entry_pages(self._cluster, bucket, query))
 
     def group(
@@ -416,6 +427,7 @@ class AsyncClient:
         limit: int | None = None,
         where: Where | None = None,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> AsyncGenerator[Entry, None]:
@@ -425,7 +437,7 @@ class AsyncClient:
         See list for where, and get for fields.
         """
         query = {"prefix": key_text(prefix)} | _range(start, end, reverse, r, sloppy)
-        query |= self._filter(where, fields)
+        query |= self._filter(at, where, fields)
         return self._flatten(entry_pages(self._cluster, bucket, query, limit))
 
     def find(
@@ -440,6 +452,7 @@ class AsyncClient:
         limit: int | None = None,
         where: Where | None = None,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> AsyncGenerator[Entry, None]:
@@ -453,7 +466,7 @@ class AsyncClient:
             where, fields: See list and get.
         """
         query = _index_query(by, equals, prefix) | _range(start, end, reverse, r, sloppy)
-        query |= self._filter(where, fields)
+        query |= self._filter(at, where, fields)
         return self._flatten(entry_pages(self._cluster, bucket, query, limit))
 
     async def count(
@@ -466,6 +479,7 @@ class AsyncClient:
         start: Key | float | None = None,
         end: Key | float | None = None,
         where: Where | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> int:
@@ -481,7 +495,7 @@ class AsyncClient:
         if equals is UNSET:
             equals = ()
         query = _index_query(by, equals if isinstance(equals, tuple) else (equals,), prefix)
-        query |= _bounds(start, end) | self._filter(where)
+        query |= _bounds(start, end) | self._filter(at, where)
         return await count_keys(self._cluster, bucket, query | {"r": r, "sloppy": sloppy})
 
     async def list_page(
@@ -493,6 +507,7 @@ class AsyncClient:
         cursor: str | None = None,
         where: Where | None = None,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Page:
@@ -504,7 +519,7 @@ class AsyncClient:
             where, fields: See list and get.
         """
         query = {"prefix": key_text(prefix) or None, "values": True, "r": r, "sloppy": sloppy}
-        query |= self._filter(where, fields)
+        query |= self._filter(at, where, fields)
         return await read_page(self._cluster, bucket, query, limit, cursor)
 
     async def group_page(
@@ -519,12 +534,13 @@ class AsyncClient:
         cursor: str | None = None,
         where: Where | None = None,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Page:
         """Return one page of what group yields. See list_page."""
         query = {"prefix": key_text(prefix)} | _range(start, end, reverse, r, sloppy)
-        query |= self._filter(where, fields)
+        query |= self._filter(at, where, fields)
         return await read_page(self._cluster, bucket, query, limit, cursor)
 
     async def find_page(
@@ -540,13 +556,73 @@ class AsyncClient:
         cursor: str | None = None,
         where: Where | None = None,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Page:
         """Return one page of what find yields. See list_page."""
         query = _index_query(by, equals, prefix) | _range(start, end, reverse, r, sloppy)
-        query |= self._filter(where, fields)
+        query |= self._filter(at, where, fields)
         return await read_page(self._cluster, bucket, query, limit, cursor)
+
+    def history(
+        self, bucket: str, key: Key, *, fields: Sequence[str] | None = None, r: Level | None = None
+    ) -> AsyncGenerator[PastVersion, None]:
+        """Yield the writes and deletes of a key, newest first, in a bucket with keep_history."""
+        request = key_request("GET", bucket, key, history=True, fields=encode_fields(fields), r=r)
+        return self._flatten(past_versions(self._cluster, bucket, key_text(key), request))
+
+    def list_changed(
+        self, bucket: str, prefix: Key = "", *, since: Moment, until: Moment | None = None
+    ) -> AsyncGenerator[str, None]:
+        """Like list, for the keys that were written or deleted in an interval, with its ends."""
+        query = {
+            "prefix": key_text(prefix) or None,
+            "changed_since": encode_time(since, "first"),
+            "changed_until": None if until is None else encode_time(until),
+        }
+        return self._flatten(key_pages(self._cluster, bucket, query))
+
+    async def erase(self, bucket: str, key: Key) -> WriteResult:
+        """Permanently delete a key with its history. It needs the write and manage grants."""
+        document = await self._send(key_request("DELETE", bucket, key, erase=True))
+        result = decode_write(bucket, key_text(key), document)
+        self._remember(result, is_absent=True)
+        return result
+
+    async def undo(
+        self,
+        bucket: str,
+        *,
+        since: Moment,
+        until: Moment | None = None,
+        prefix: Key = "",
+        keys: Iterable[Key] | Unset = UNSET,
+        overwrite: bool = False,
+        dry_run: bool = False,
+    ) -> dict[str, Any]:
+        """Revert the changes of an interval, wait for that job, and return it as the HTTP API does.
+
+        If the job fails or is lost from sight, OutcomeUnknownError has it in problem["job"].
+
+        Args:
+            since, until: The ends of the interval. A str may also be a time ago, such as "20m".
+            prefix, keys: Revert only these keys.
+            overwrite: Also revert the keys that were written again after until.
+            dry_run: Only report what would be reverted.
+        """
+        body: Document = {"overwrite": overwrite, "dry_run": dry_run}
+        body["since"] = encode_time(since, "first")
+        if until is not None:
+            body["until"] = encode_time(until)
+        if prefix != "":
+            body["prefix"] = key_text(prefix)
+        if isinstance(keys, str):
+            raise TypeError("keys is one string: pass a list of keys")
+        if keys is not UNSET:
+            body["keys"] = [json.loads(encode_key(key)) for key in keys]
+        start = Request("POST", bucket_path(bucket, "undo"), {}, body=encode_json(body))
+        return await run_job(self._cluster, start)
 
     async def batch(
         self,
@@ -554,6 +630,7 @@ class AsyncClient:
         operations: Iterable[Operation],
         *,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         w: Level | None = None,
         dw: Level | None = None,
@@ -565,13 +642,14 @@ class AsyncClient:
         It is not a transaction, so check every result. An error that is raised applies to all.
         """
         query = {"r": r, "w": w, "dw": dw} | _parameters(sloppy, full_receipt)
-        query |= self._selection(fields)
+        db = self._reader(at)
+        query |= db._selection(at, fields)
         wanted = list(operations)
         if not wanted:
             return []
         call = self._current_call()
         call.started = time.monotonic()  # the earlier batches of get_all are not part of this round
-        results = await self._send_batch_round(bucket, wanted, query, call)
+        results = await db._send_batch_round(bucket, wanted, query, call)
         while refused := [i for i, result in enumerate(results) if is_overload_refusal(result)]:
             # It queues like a new call.
             call = Call(call.deadline, last_round=time.monotonic() - call.started)
@@ -579,7 +657,7 @@ class AsyncClient:
                 break
             again = [wanted[i] for i in refused]
             try:
-                retried = await self._send_batch_round(bucket, again, query, call)
+                retried = await db._send_batch_round(bucket, again, query, call)
             except NotAppliedError:
                 break  # the earlier errors still hold
             except OutcomeUnknownError as error:
@@ -594,6 +672,7 @@ class AsyncClient:
         keys: Iterable[Key],
         *,
         fields: Sequence[str] | None = None,
+        at: Moment | None = None,
         r: Level | None = None,
         sloppy: bool | None = None,
     ) -> Entries:
@@ -605,7 +684,8 @@ class AsyncClient:
         found = {}
         db = self._begin_call()
         while part := pending[:_MAX_BATCH]:
-            results = await db.batch(bucket, map(Get, part), fields=fields, r=r, sloppy=sloppy)
+            gets = map(Get, part)
+            results = await db.batch(bucket, gets, fields=fields, at=at, r=r, sloppy=sloppy)
             has_progress = any(isinstance(result, Entry) for result in results)
             for key, result in zip(part, results):
                 if isinstance(result, Entry):
@@ -783,12 +863,14 @@ class AsyncClient:
         sloppy: bool | None = None,
         backup: bool | None = None,
         keep_changes: Duration | None = None,
+        keep_history: Duration | None = None,
     ) -> dict[str, Any]:
         """Change the given settings of a bucket, and return all of them. It needs the manage grant.
 
         Repeating it changes nothing, so an application can call it whenever it starts. n, group,
         consistency and resolve="merge" must be set before the first write to the bucket.
         index only adds indexes; see drop_index. keep_changes is a preview, and 0 turns it off.
+        A shorter keep_history discards the older history, and 0 all of it.
         """
         settings = {
             "consistency": consistency,
@@ -803,8 +885,9 @@ class AsyncClient:
             "sloppy": sloppy,
             "backup": backup,
         }
-        if keep_changes is not None:
-            settings["keep_changes"] = encode_duration(seconds("keep_changes", keep_changes))
+        for name, duration in (("keep_changes", keep_changes), ("keep_history", keep_history)):
+            if duration is not None:
+                settings[name] = encode_duration(seconds(name, duration))
         changes = {name: value for name, value in settings.items() if value is not None}
         if not changes:
             raise InvalidArgumentError(
@@ -879,18 +962,29 @@ class AsyncClient:
             return condition("context", explicit)
         return self._session.context(bucket, key, method)
 
-    def _filter(self, where: Where | None, fields: Sequence[str] | None = None) -> dict[str, Any]:
+    def _reader(self, at: Moment | None) -> "AsyncClient":
+        """Return a client without the session for the past, which must not take it back in time."""
+        if at is None:
+            return self
+        db = copy.copy(self)
+        db._session = None
+        return db
+
+    def _filter(
+        self, at: Moment | None, where: Where | None, fields: Sequence[str] | None = None
+    ) -> dict[str, Any]:
         """Return the parameters for the options of a listing."""
         encoded = None if where is None else self._encoder.encode(where, "application/json")[0]
-        return {"where": encoded, "fields": encode_fields(fields)}
+        moment = None if at is None else encode_time(at)
+        return {"at": moment, "where": encoded, "fields": encode_fields(fields)}
 
-    def _selection(self, fields: Sequence[str] | None) -> dict[str, Any]:
-        """Return the parameter for the option of a get or a batch."""
+    def _selection(self, at: Moment | None, fields: Sequence[str] | None) -> dict[str, Any]:
+        """Return the parameters for the options of a get or a batch."""
         if fields is not None and self._session:
             raise InvalidArgumentError(
                 "the next put of a session would erase the other fields: use fields outside it"
             )
-        return {"fields": encode_fields(fields)}
+        return self._filter(at, None, fields)
 
     def _operation_context(self, bucket: str, operation: Operation) -> str | None:
         if self._session is None and operation.context is UNSET:

@@ -331,7 +331,7 @@ class Cluster:
         """Return the path and the query of one attempt."""
         query = dict(request.query)
         timeout = self._node_timeout(deadline - time.monotonic() - request.long_poll)
-        if timeout and not request.streaming:
+        if timeout and not (request.streaming or request.omit_timeout):
             query["timeout"] = encode_duration(timeout)
         if request.long_poll:
             query["wait"] = encode_duration(request.long_poll)

@@ -161,6 +161,25 @@ class WriteResult(_KeyState):
     replayed: bool = False
 
 
+@dataclass(kw_only=True)
+class PastVersion(_KeyState):
+    """A key as one write or delete has left it. It has no context.
+
+    Attributes:
+        versions: The written value, followed by any siblings.
+        expired: Whether the written value has expired since, and so is missing.
+    """
+
+    modified: datetime
+    deleted: bool
+    expired: bool
+    _exact_modified: str = field(repr=False)
+
+
+Moment: TypeAlias = datetime | str | PastVersion
+"""A datetime with a time zone, a time in RFC 3339, or the exact time of a version in a history."""
+
+
 @dataclass
 class Page:
     """A part of a listing. It can be short or empty without being the last.

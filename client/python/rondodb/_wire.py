@@ -46,6 +46,7 @@ class Request:
     streaming: bool = False
     long_poll: float = 0  # seconds for which the node may hold back its response
     omit_deadline: bool = False
+    omit_timeout: bool = False  # for an endpoint without that parameter
     # Its body could overwrite newer writes after a wait, so after overload the caller starts again.
     is_update: bool = False
     # The positions of the operations that require a revision. A write of one key has position 0.
