@@ -26,6 +26,7 @@ export interface BucketSettings {
   index?: string[];
   backup?: false;
   keep_changes?: string;
+  keep_history?: string;
 }
 
 /** A line of the response to a delete by prefix. */
@@ -37,9 +38,10 @@ interface Progress {
 
 export async function configureBucket(transport: Transport, call: Call, bucket: string, config: BucketConfig): Promise<BucketSettings> {
   checkOptions(config, SUPPORTED.bucket);
-  const { ttlMs, keepChangesMs, ...settings } = config;
+  const { ttlMs, keepChangesMs, keepHistoryMs, ...settings } = config;
   const fields = Object.entries({ ...settings, ttl: ttlMs === undefined ? undefined : encodeTtl(ttlMs) });
   if (keepChangesMs !== undefined) fields.push(["keep_changes", `${keepChangesMs}ms`]);
+  if (keepHistoryMs !== undefined) fields.push(["keep_history", `${keepHistoryMs}ms`]);
   const changes = fields.filter(([, value]) => value !== undefined);
   if (changes.length === 0) throw invalidArgument("no setting is given, and undefined leaves one as it is: for no expiry, use ttlMs: Infinity");
   // JSON.stringify would turn NaN into null, which resets a setting.

@@ -1,15 +1,16 @@
 import { type BatchResult, MAX_BATCH, runBatch } from "./batch.js";
 import { type BucketSettings, configureBucket, deletePrefix, dropBucket, dropIndex } from "./buckets.js";
 import { escapeKey, keyText, prefixQuery, targetOf } from "./encoding.js";
-import { type Entry, EXISTS, type Key, NO_CONTEXT, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
+import { type Entry, EXISTS, type Key, NO_CONTEXT, type PastVersion, ReadResult, type Version, type WireEntry, WriteResult } from "./entry.js";
 import { aborted, asResult, invalidArgument, NotAppliedError, ResultExpiredError, RondoError, withCallerStack } from "./errors.js";
+import { type Job, pastVersions, undo } from "./history.js";
 import { patchExisting, sendOnce } from "./idempotency.js";
 import { type Call, noteProgress } from "./limiter.js";
 import { countKeys, entryPages, keyPages, type Listing, listPage, type Page, rangeQuery } from "./list.js";
 import { Lock } from "./lock.js";
 import { StoredNumbers } from "./numbers.js";
 import { type Operation, PreparedOperation, type TxnOperation } from "./operation.js";
-import { checkOptions, queryOf, SUPPORTED } from "./options.js";
+import { checkOptions, queryOf, SUPPORTED, timeQuery } from "./options.js";
 import type {
   BatchOptions,
   BucketConfig,
@@ -24,11 +25,15 @@ import type {
   GetAllOptions,
   GetOptions,
   GroupOptions,
+  HistoryOptions,
+  IntervalOptions,
   ListOptions,
   LockOptions,
   PageOptions,
+  PastOptions,
   PatchOptions,
   PutOptions,
+  UndoOptions,
   UpdateOptions,
   WatchOptions,
 } from "./options.js";
@@ -223,6 +228,42 @@ export class Client {
     return listPage(this.#transport, indexListing(bucket, by, options));
   }
 
+  /** Yields the writes and deletes of a key, newest first, in a bucket with keepHistoryMs. */
+  async *history<T = unknown>(bucket: string, key: Key, options: HistoryOptions = {}): AsyncGenerator<PastVersion<T>, void> {
+    checkOptions(options, SUPPORTED.history);
+    yield* pastVersions<T>(this.#transport, bucket, key, options);
+  }
+
+  /** Is like `list`, for the keys that were written or deleted in an interval. */
+  async *listChanged(bucket: string, prefix: Key, options: IntervalOptions): AsyncGenerator<string, void> {
+    checkOptions(options, SUPPORTED.listChanged);
+    let query = prefixQuery(prefix) + timeQuery("changed_since", options.since);
+    if ("until" in options) query += timeQuery("changed_until", options.until);
+    for await (const page of keyPages(this.#transport, { signal: options.signal, bucket, query })) {
+      for (const key of page) yield key;
+    }
+  }
+
+  /** Permanently deletes a key with its history. It needs the write and manage grants. */
+  async erase(bucket: string, key: Key, options: CallOptions = {}): Promise<WriteResult> {
+    checkOptions(options, SUPPORTED.call);
+    const target = targetOf(bucket, key);
+    const request = { method: "DELETE", target: `${target}&erase=true`, readOnly: false };
+    const { body, source } = await this.#transport.send<WireEntry>(request, this.#newCall(options));
+    const result = new WriteResult(bucket, key, body, source);
+    this.#session?.remember(target, "delete", result);
+    return result;
+  }
+
+  /**
+   * Reverts the changes of an interval, and waits for that job. If it fails, or the signal or an error ends the
+   * wait, OutcomeUnknownError has it in `problem.job`. The signal does not cancel the job.
+   */
+  async undo(bucket: string, options: UndoOptions): Promise<Job> {
+    checkOptions(options, SUPPORTED.undo);
+    return undo(this.#transport, bucket, options);
+  }
+
   /**
    * Runs up to 1,000 operations on distinct keys, and returns the result or the error of each. It is not
    * a transaction. An error that is thrown applies to all operations.
@@ -381,8 +422,13 @@ export class Client {
     return this.#transport.newCall(signal);
   }
 
-  #checkFields({ fields }: FieldOptions): void {
-    if (fields && this.#session) throw invalidArgument('the next put of a session would erase the other fields: use "fields" outside it');
+  /** The past cannot be as new as the contexts of a session, and must not take it back in time. */
+  #sessionFor({ at }: PastOptions): Session | undefined {
+    return at === undefined ? this.#session : undefined;
+  }
+
+  #checkFields(options: FieldOptions & PastOptions): void {
+    if (options.fields && this.#sessionFor(options)) throw invalidArgument('the next put of a session would erase the other fields: use "fields" outside it');
   }
 
   #newLock(bucket: string, key: Key, options: LockOptions): Lock {
@@ -395,7 +441,7 @@ export class Client {
     const { body, source } = await this.#send(call, { action: "get", bucket, key, options });
     source.numbers = numbers;
     const result = new ReadResult<T>(bucket, key, body, source);
-    this.#session?.remember(targetOf(bucket, key), "get", result);
+    this.#sessionFor(options)?.remember(targetOf(bucket, key), "get", result);
     return result;
   }
 
@@ -429,7 +475,7 @@ export class Client {
     const target = targetOf(bucket, key);
     const isConditional = options.ifAbsent || options.ifMatch !== undefined;
     const patchesExisting = action === "patch" && options.ifMatch === EXISTS;
-    const context = options.context ?? (isConditional && !patchesExisting ? undefined : this.#session?.context(target, action));
+    const context = options.context ?? (isConditional && !patchesExisting ? undefined : this.#sessionFor(options)?.context(target, action));
     const headers: Record<string, string> = {};
     if (context) headers["Rondo-Context"] = context;
     if (options.ifAbsent) headers["If-None-Match"] = "*";
@@ -458,11 +504,12 @@ export class Client {
   async #batch<T>(call: Call, bucket: string, operations: readonly Operation[], options: BatchOptions): Promise<BatchResult<T>[]> {
     this.#checkFields(options);
     const prepared = operations.map((fields) => new PreparedOperation(bucket, fields));
-    for (const operation of prepared) operation.context ??= this.#session?.context(operation.target, operation.action);
+    const session = this.#sessionFor(options);
+    for (const operation of prepared) operation.context ??= session?.context(operation.target, operation.action);
     const results = await runBatch<T>(this.#transport, call, bucket, prepared, options);
     for (const [i, result] of results.entries()) {
       const { target, action, context } = prepared[i]!;
-      if (!(result instanceof RondoError)) this.#session?.remember(target, action, result, context);
+      if (!(result instanceof RondoError)) session?.remember(target, action, result, context);
     }
     return results;
   }

@@ -3,6 +3,7 @@
 import { decodeUtf8, fromBase64, keyText, targetOf } from "./encoding.js";
 import { InexactNumberError, type RondoError, SiblingsError } from "./errors.js";
 import { findInexactInteger, keepLongDecimals, LONG_NUMBER, type StoredNumbers } from "./numbers.js";
+import { decodeTime } from "./time.js";
 import { isJson, isText } from "./values.js";
 
 /**
@@ -73,6 +74,13 @@ export interface WireEntry {
   receipt?: Receipt;
 }
 
+export interface WirePastVersion {
+  modified: string;
+  deleted?: boolean;
+  expired?: boolean;
+  values: WireVersion[];
+}
+
 export function decodeKey(key: WireKey): string {
   return typeof key === "string" ? key : keyText(fromBase64(key.base64));
 }
@@ -138,7 +146,7 @@ export class Version<T = unknown> {
   }
 
   get modified(): Date {
-    return new Date(this.#wire.modified);
+    return decodeTime(this.#wire.modified);
   }
 
   get expires(): Date | undefined {
@@ -179,6 +187,23 @@ export class KeyState<T = unknown> {
 /** The state of a key. */
 export class Entry<T = unknown> extends KeyState<T> {
   readonly exists: boolean = this.versions.length > 0;
+}
+
+/** A key as one write or delete has left it: the written value, followed by any siblings. It has no context. */
+export class PastVersion<T = unknown> extends KeyState<T> {
+  /** Pass it as the option `at` to read this version. */
+  readonly modified: Date;
+  readonly deleted: boolean;
+  /** The written value has expired since, and so is missing. */
+  readonly expired: boolean;
+
+  /** @internal */
+  constructor(bucket: string, key: Key, wire: WirePastVersion, source: Source) {
+    super(bucket, key, { context: "", values: wire.values }, source);
+    this.modified = decodeTime(wire.modified);
+    this.deleted = wire.deleted ?? false;
+    this.expired = wire.expired ?? false;
+  }
 }
 
 /** The response to a read of one key. */

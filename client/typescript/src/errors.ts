@@ -1,5 +1,6 @@
 import type { ReplicaReceipt, WriteResult } from "./entry.js";
 import type { TxnResult } from "./txn.js";
+import type { Job } from "./history.js";
 
 /** A node's error document (RFC 9457), or the client's own in the same form. */
 export interface Problem {
@@ -7,6 +8,8 @@ export interface Problem {
   code: string;
   detail: string;
   outcome?: "not_applied" | "unknown";
+  /** The undo that did not succeed, or may still be running. */
+  job?: Job;
   /** Distinguishes the causes of some codes. */
   reason?: string;
   /** The key's current context, after a failed condition. */

@@ -60,7 +60,7 @@ export class Senders {
   }
 }
 
-function randomHex(digits: number): string {
+export function randomHex(digits: number): string {
   const bytes = new Uint8Array(digits);
   // Node.js 18 has no global crypto. The digits must be unique, but need not be secret.
   const random = globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256);

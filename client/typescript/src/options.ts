@@ -2,6 +2,7 @@ import { escapeKey } from "./encoding.js";
 import type { Key } from "./entry.js";
 import { invalidArgument, type RondoError } from "./errors.js";
 import { writeNumber } from "./numbers.js";
+import { encodeTime, type Moment } from "./time.js";
 import { encodeValue, JSON_TYPE } from "./values.js";
 
 export interface Config {
@@ -45,7 +46,32 @@ export interface ReadOptions extends CallOptions {
   sloppy?: boolean;
 }
 
-export interface ListOptions extends ReadOptions {
+export interface PastOptions {
+  /** Reads the state at this time, in a bucket with keepHistoryMs. Such reads are not part of a session. */
+  at?: Moment;
+}
+
+export interface HistoryOptions extends Omit<ReadOptions, "sloppy">, FieldOptions {}
+
+/** An interval includes its ends. */
+export interface IntervalOptions extends CallOptions {
+  since: Moment;
+  until?: Moment;
+}
+
+/** Its times may also be durations before now, such as "20m". */
+export interface UndoOptions extends IntervalOptions {
+  /** Reverts only the keys that begin with it. */
+  prefix?: string;
+  /** Reverts only these keys. */
+  keys?: readonly Key[];
+  /** Also reverts the keys that were written again after `until`. */
+  overwrite?: boolean;
+  /** Only reports what would be reverted. */
+  dryRun?: boolean;
+}
+
+export interface ListOptions extends ReadOptions, PastOptions {
   /** A filter on the values, such as { city: "Paris", price: { $lt: 10 } }. It may contain bigints. */
   where?: Readonly<Record<string, unknown>>;
 }
@@ -55,7 +81,7 @@ export interface FieldOptions {
   fields?: readonly string[];
 }
 
-export interface GetAllOptions extends ReadOptions, FieldOptions {
+export interface GetAllOptions extends ReadOptions, FieldOptions, PastOptions {
   /** Adds each replica's result to the receipt. */
   fullReceipt?: boolean;
 }
@@ -77,7 +103,7 @@ export interface CommitOptions extends CallOptions {
   returnValue?: boolean;
 }
 
-export interface DeleteOptions extends Omit<BatchOptions, "r" | "fields">, CommitOptions {
+export interface DeleteOptions extends Omit<BatchOptions, "r" | "fields" | "at">, CommitOptions {
   /** The write replaces exactly the versions that this context covers. Without one, it replaces all. */
   context?: string;
   /** Linearizable buckets: the key must not exist. */
@@ -179,9 +205,11 @@ export interface BucketConfig {
   backup?: boolean;
   /** Preview: how long the tokens of `changes` last. 0 turns that off. */
   keepChangesMs?: number;
+  /** How long earlier versions stay readable. A shorter time discards the older ones, and 0 all. */
+  keepHistoryMs?: number;
 }
 
-const READ = ["signal", "r", "sloppy"];
+const READ = ["signal", "r", "sloppy", "at"];
 const LIST = [...READ, "where"];
 const RANGE = [...LIST, "fields", "from", "to", "reverse", "limit"];
 const WRITE = ["signal", "w", "dw", "sloppy", "fullReceipt", "returnValue", "once"];
@@ -190,7 +218,7 @@ const CONDITIONS = ["context", "ifAbsent", "ifMatch"];
 /** The options of each call, because no compiler checks them in JavaScript. */
 export const SUPPORTED = {
   config: ["timeoutMs", "maxInFlight", "user", "password", "ca", "plainHttp", "fetch"],
-  bucket: ["consistency", "resolve", "ttlMs", "group", "index", "n", "r", "w", "dw", "sloppy", "backup", "keepChangesMs"],
+  bucket: ["consistency", "resolve", "ttlMs", "group", "index", "n", "r", "w", "dw", "sloppy", "backup", "keepChangesMs", "keepHistoryMs"],
   call: ["signal"],
   get: [...READ, "fields", "fullReceipt", "context"],
   getAll: [...READ, "fields", "fullReceipt"],
@@ -207,6 +235,9 @@ export const SUPPORTED = {
   groupPage: [...RANGE, "cursor"],
   findPage: [...RANGE, "prefix", "is", "cursor"],
   batch: [...READ, "fields", "w", "dw", "fullReceipt"],
+  history: ["signal", "r", "fields"],
+  listChanged: ["signal", "since", "until"],
+  undo: ["signal", "since", "until", "prefix", "keys", "overwrite", "dryRun"],
   commit: ["signal", "returnValue"],
   watch: ["signal", "r", "onError", "onReady"],
   changes: ["signal", "r", "onError", "since", "onReset"],
@@ -247,7 +278,8 @@ export function queryOf(options: UpdateOptions & ListOptions & FieldOptions): st
   if (options.ttlMs !== undefined) query += `&ttl=${encodeTtl(options.ttlMs)}`;
   if (options.fullReceipt) query += "&receipt=full";
   if (options.returnValue) query += "&return=value";
-  // An unset variable must not remove the filter, so undefined is refused.
+  // An unset variable must not remove the time or the filter, so undefined is refused.
+  if ("at" in options) query += timeQuery("at", options.at);
   if ("where" in options) query += `&where=${escapeKey(encodeValue(options.where, JSON_TYPE, writeNumber).body)}`;
   if (options.fields !== undefined) {
     if (!Array.isArray(options.fields)) throw invalidArgument('"fields" must be an array of paths, as in ["name", "address.city"]');
@@ -257,6 +289,10 @@ export function queryOf(options: UpdateOptions & ListOptions & FieldOptions): st
     query += `&fields=${escapeKey(options.fields.join(","))}`;
   }
   return query;
+}
+
+export function timeQuery(name: string, time: Moment | undefined): string {
+  return `&${name}=${encodeURIComponent(encodeTime(name, time))}`;
 }
 
 export function encodeTtl(ttlMs: number): string {

@@ -23,6 +23,8 @@ export interface Request {
   /** The response is complete with its headers, and the caller reads the body. */
   stream?: boolean;
   omitDeadline?: boolean;
+  /** The endpoint has no such parameter. */
+  omitTimeout?: boolean;
 }
 
 /** Reports whether it does no harm if several nodes receive the request. */

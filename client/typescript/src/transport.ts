@@ -166,7 +166,7 @@ export class Transport {
   #target(request: Request, node: Node, until: number): string {
     let url = request.target;
     const timeoutMs = this.#nodeTimeout(until - performance.now() - (request.waitMs ?? 0));
-    if (timeoutMs !== undefined && !request.stream) url += `&timeout=${Math.ceil(timeoutMs)}ms`;
+    if (timeoutMs !== undefined && !request.stream && !request.omitTimeout) url += `&timeout=${Math.ceil(timeoutMs)}ms`;
     if (request.waitMs !== undefined) url += `&wait=${Math.ceil(request.waitMs)}ms`;
     if (!request.readOnly && !request.omitDeadline) {
       // A write can wait in a proxy or a paused node long after its caller has written a newer value.

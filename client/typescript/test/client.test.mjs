@@ -1001,3 +1001,49 @@ virtual("local changes list all regions", async () => {
   }
   assert.deepEqual(requests.map(({ url }) => url.searchParams.get("r")), ["local", "each"]);
 });
+
+virtual("the time of a version keeps its nanoseconds until it is changed", async () => {
+  const modified = "2027-01-05T10:00:00.123456789Z";
+  const { db, requests } = scripted([json({ versions: [], cursor: "x" }), json({ versions: [{ modified, deleted: true, values: [] }] }), ok]);
+  for await (const version of db.history("b", "k")) {
+    assert.ok(version.deleted);
+    await db.get("b", "k", { at: version.modified });
+    version.modified.setUTCSeconds(1);
+    await db.get("b", "k", { at: version.modified });
+  }
+  assert.equal(requests[1].url.searchParams.get("cursor"), "x");
+  assert.deepEqual(requests.map(({ url }) => url.searchParams.get("at")), [null, null, modified, "2027-01-05T10:00:01.123Z"]);
+});
+
+virtual("the past is outside a session, and only reads take it", async () => {
+  const { db, requests } = scripted([json({ context: "now" }), ok, json({ results: [{ status: 200, context: "7" }] }), ok]);
+  const session = db.session();
+  const past = { at: new Date(0) };
+  await session.get("b", "k");
+  await session.get("b", "k", past);
+  await session.getAll("b", ["k"], past);
+  await session.delete("b", "k");
+  assert.equal(requests[2].body, '[{"get":"k"}]');
+  assert.deepEqual(requests.map(({ headers }) => headers["Rondo-Context"]), [undefined, undefined, undefined, "now"]);
+
+  for (const at of [undefined, "", 5, new Date(NaN)]) await assert.rejects(db.get("b", "k", { at }), InvalidArgumentError);
+  for (const call of [db.update("b", "k", () => 1, past), db.lock("b", "k", past), db.transact([], () => 1, past)]) {
+    await assert.rejects(call, InvalidArgumentError);
+  }
+});
+
+virtual("an undo starts once and is awaited, and one that is not finished may have written", async () => {
+  const job = (state) => json({ id: "j", state });
+  const { db, requests } = scripted([failure({ code: "ECONNRESET" }), job("running"), job("running"), job("succeeded")], ["a", "b"], { timeoutMs: 3000 });
+  for (const name of ["until", "prefix", "keys"]) await assert.rejects(db.undo("b", { since: "20m", [name]: undefined }));
+  assert.equal((await db.undo("b", { since: "20m", keys: ["k", Uint8Array.of(255)] })).state, "succeeded");
+  assert.deepEqual(requests.map(({ method }) => method), ["POST", "POST", "GET", "GET"]);
+  assert.equal(requests[0].headers["Idempotency-Key"], requests[1].headers["Idempotency-Key"]);
+  assert.equal(requests[0].body, '{"since":"20m","keys":["k",{"base64":"/w=="}]}');
+  assert.equal(requests[2].url.search, "");
+
+  const refusal = json({ code: "job_failed", outcome: "not_applied", job: { id: "j", state: "failed" } }, 409);
+  for (const responses of [[job("running"), job("failed")], [job("running"), unavailable], [refusal]]) {
+    await assert.rejects(scripted(responses).db.undo("b", { since: "20m" }), (error) => error instanceof OutcomeUnknownError && error.problem.job.id === "j");
+  }
+});
