@@ -74,6 +74,21 @@ func Job(ctx context.Context, c *client.Client, id string) (*api.Job, error) {
 	return get[api.Job](ctx, c, "/v1/jobs/"+url.PathEscape(id))
 }
 
+// AwaitJob returns a job once it has ended; see its State. After an error, the job may still be running.
+func AwaitJob(ctx context.Context, c *client.Client, id string) (*api.Job, error) {
+	for delay := 25 * time.Millisecond; ; delay = min(2*delay, time.Second) {
+		job, err := Job(ctx, c, id)
+		if err != nil || job.State.IsFinal() {
+			return job, err
+		}
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
 // CancelJob asks a job to stop, and does not wait until it has.
 func CancelJob(ctx context.Context, c *client.Client, id string) (*api.Job, error) {
 	request := client.Request{Method: http.MethodDelete, Path: "/v1/jobs/" + url.PathEscape(id), Timed: true}
