@@ -80,9 +80,11 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 	anyLinearizable := false
 	anyExcluded := false
 	anyKeepsChanges := false
+	anyKeepsHistory := false
 	for _, bucket := range buckets {
 		anyExcluded = anyExcluded || !bucket.IsBackedUp()
 		anyKeepsChanges = anyKeepsChanges || bucket.KeepChanges != ""
+		anyKeepsHistory = anyKeepsHistory || bucket.KeepHistory != ""
 		anyIndexed = anyIndexed || len(bucket.Index) > 0
 		anyLinearizable = anyLinearizable || bucket.Consistency != ""
 	}
@@ -100,6 +102,9 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 	}
 	if anyKeepsChanges {
 		header = append(header, "KEEP CHANGES")
+	}
+	if anyKeepsHistory {
+		header = append(header, "KEEP HISTORY")
 	}
 	if anyIndexed {
 		header = append(header, "INDEX")
@@ -127,6 +132,9 @@ func bucketTable(buckets map[string]api.Bucket, sizes map[string]api.BucketSize)
 		}
 		if anyKeepsChanges {
 			row = append(row, bucket.KeepChanges)
+		}
+		if anyKeepsHistory {
+			row = append(row, bucket.KeepHistory)
 		}
 		if anyIndexed {
 			row = append(row, strings.Join(bucket.Index, " "))
@@ -178,6 +186,7 @@ const bucketSetExamples = `  rondo buckets set sessions --resolve lww --w one --
   rondo buckets set sessions --ttl 24h
   rondo buckets set thumbnails --backup=false
   rondo buckets set products --keep-changes 48h
+  rondo buckets set users --keep-history 7d
   rondo buckets set carts --sloppy
   rondo buckets set carts --consistency local
   rondo buckets set messages --group /
@@ -213,8 +222,10 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		"index":       flags.StringArray("index", nil, "JSON `FIELDS` of a secondary index to add, such as email, address.city or customer,created; repeat the flag to add several"),
 	}
 	keepChanges := flags.String("keep-changes", "0", "`DURATION` for which a watch can resume through any node, such as 48h; 0 turns that off (preview)")
+	keepHistory := flags.String("keep-history", "0", "`DURATION` for which earlier versions stay readable, such as 7d; a shorter one discards the older history, and 0 all, after confirmation")
 	dropIndexes := flags.StringArray("drop-index", nil, "`FIELDS` of a secondary index to drop; repeat the flag to drop several")
 	dropAll := flags.Bool("no-indexes", false, "drop all secondary indexes")
+	flags.BoolP("yes", "y", false, shell.YesHelp)
 	cmd.MarkFlagsMutuallyExclusive("index", "no-indexes")
 	cmd.MarkFlagsMutuallyExclusive("drop-index", "no-indexes")
 
@@ -227,6 +238,16 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		if flags.Changed("keep-changes") {
 			changes["keep_changes"] = *keepChanges
 		}
+		if flags.Changed("keep-history") {
+			keep, err := api.ParseDuration(*keepHistory)
+			if err != nil {
+				return shell.UsageError(fmt.Errorf("--keep-history: %w", err))
+			}
+			if err := confirmLossOfHistory(cmd, s, c, name, keep); err != nil {
+				return err
+			}
+			changes["keep_history"] = *keepHistory
+		}
 		if *dropAll || len(*dropIndexes) > 0 {
 			changes["drop_index"], err = indexesToDrop(cmd.Context(), c, name, *dropIndexes)
 			if err != nil {
@@ -234,7 +255,7 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 			}
 		}
 		if len(changes) == 0 {
-			return shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --backup, --keep-changes, --index, --drop-index, --no-indexes"))
+			return shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --backup, --keep-changes, --keep-history, --index, --drop-index, --no-indexes"))
 		}
 
 		updated, err := admin.PatchBucket(cmd.Context(), c, name, changes)
@@ -328,24 +349,29 @@ func warnIfTooFewMembers(ctx context.Context, s *shell.Session, c *client.Client
 }
 
 const bucketResetHelp = `Reset a bucket to the default settings, without a TTL or indexes. Its keys are
-not deleted.`
+not deleted, but its history is, after confirmation.`
 
 const bucketResetExamples = `  rondo buckets reset sessions`
 
 func newBucketResetCommand(s *shell.Session) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "reset BUCKET",
 		Short:   "Reset a bucket to the default settings, keeping its keys",
 		Long:    bucketResetHelp,
 		Example: bucketResetExamples,
 		Args:    cobra.ExactArgs(1),
 		RunE: s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
+			if err := confirmLossOfHistory(cmd, s, c, args[0], 0); err != nil {
+				return err
+			}
 			if err := admin.ResetBucket(cmd.Context(), c, args[0]); err != nil {
 				return err
 			}
 			return s.Print(fmt.Sprintf("Reset %s to the default settings. Its keys were kept; to delete them, run: %s\n", args[0], shell.Command("rondo empty", "", args[0])))
 		}),
 	}
+	cmd.Flags().BoolP("yes", "y", false, shell.YesHelp)
+	return cmd
 }
 
 const bucketDropHelp = `Remove a bucket with all its keys and settings. This cannot be undone. The name

@@ -1,6 +1,10 @@
 package cli
 
 import (
+	"context"
+	"errors"
+	"fmt"
+
 	"github.com/spf13/cobra"
 
 	"github.com/rondodb/rondo/client"
@@ -18,7 +22,8 @@ docs/api/consistency.md#contexts-and-siblings.`
 const deleteExamples = `  rondo delete carts alice
   rondo delete carts alice bob
   rondo delete carts alice --context-file alice.ctx
-  rondo delete locks report --if-match "$revision"`
+  rondo delete locks report --if-match "$revision"
+  rondo delete users ada --erase`
 
 func newDeleteCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -31,9 +36,13 @@ func newDeleteCommand(s *shell.Session) *cobra.Command {
 	}
 	f := &keyFlags{}
 	f.addWriteFlags(s, cmd)
+	erase := cmd.Flags().Bool("erase", false, "also remove the history of the keys, which cannot be undone; needs the manage grant")
 
 	setBucketKeyAction(cmd, s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		bucket := args[0]
+		if *erase {
+			return eraseKeys(cmd.Context(), s, c, f, bucket, args[1:])
+		}
 		if len(args) > 2 {
 			return deleteMany(cmd.Context(), s, c, f, bucket, args[1:])
 		}
@@ -53,4 +62,25 @@ func newDeleteCommand(s *shell.Session) *cobra.Command {
 		return printWriteResult(s, "deleted", bucket, key, written, f)
 	}))
 	return cmd
+}
+
+// eraseKeys deletes keys with their history, one at a time, and stops at the first error.
+func eraseKeys(ctx context.Context, s *shell.Session, c *client.Client, f *keyFlags, bucket string, keyArgs []string) error {
+	if *f.options != (client.Options{}) || f.contextFile != "" || f.receipt {
+		return shell.UsageError(errors.New("--erase removes all versions from all replicas: omit conditions, consistency levels, --context-file and --receipt"))
+	}
+	keys, _, err := f.parseBatchRequest(keyArgs)
+	if err != nil {
+		return err
+	}
+	for _, key := range keys {
+		erased, err := c.Erase(ctx, bucket, key)
+		if err != nil {
+			return fmt.Errorf("erase %s: %w", shell.Quote(key), err)
+		}
+		if err := printWriteResult(s, "erased", bucket, key, erased, f); err != nil {
+			return err
+		}
+	}
+	return nil
 }

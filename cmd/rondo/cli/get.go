@@ -39,6 +39,7 @@ const getExamples = `  rondo get carts alice
   rondo get carts alice bob carol
   rondo get carts alice --context-file alice.ctx > alice.json
   rondo get products tea --fields name,price
+  rondo get users ada --at 10m
   rondo get carts alice -o json --receipt
   rondo get carts alice --r 1 --node http://n3:7070
 
@@ -56,6 +57,8 @@ func newGetCommand(s *shell.Session) *cobra.Command {
 	f := &keyFlags{}
 	f.addFlags(cmd, shell.Reads)
 	cmd.Flags().StringVar(&f.options.Fields, "fields", "", "print only these `PATHS` of a JSON value, separated by commas; not with --context-file")
+	cmd.Flags().String("at", "", shell.AtHelp)
+	cmd.MarkFlagsMutuallyExclusive("at", "context-file")
 	s.AddOutputFlag(cmd.Flags(), "raw (the value)", "json (the node's response)", "table (all versions)")
 	cmd.Flags().BoolVar(&f.ignoreSaved, "ignore-context", false, "send no context, even if the context file contains one")
 
@@ -63,6 +66,11 @@ func newGetCommand(s *shell.Session) *cobra.Command {
 		if f.options.Fields != "" && f.contextFile != "" {
 			return shell.UsageError(errors.New("a put with the saved context would erase the other fields: omit --fields or --context-file"))
 		}
+		times, err := shell.ResolveTimes(cmd, c, "at")
+		if err != nil {
+			return err
+		}
+		f.options.At = times["at"].Until
 		if len(args) > 2 {
 			return getMany(cmd.Context(), s, c, f, args[0], args[1:])
 		}

@@ -37,6 +37,8 @@ const listExamples = `  rondo list carts
   rondo list issues --by tenant,status,created --is acme --is open --reverse
   rondo list products --where '{"price":{"$lt":10}}' --fields name,price
   rondo list carts --count
+  rondo list users --at 2026-12-24T14:00:00Z --values
+  rondo list users --changed-since 20m --changed-until 10m
   rondo list carts -o raw > keys.txt`
 
 // keysOnTerminal is the default of --limit for a terminal.
@@ -59,6 +61,8 @@ type listFlags struct {
 	count   bool
 	r       string
 	keys    keyFlags // only for --key-base64
+
+	at, changedSince, changedUntil time.Time // zero if the flag is absent
 }
 
 func newListCommand(s *shell.Session) *cobra.Command {
@@ -80,6 +84,9 @@ func newListCommand(s *shell.Session) *cobra.Command {
 	flags.StringVar(&f.to, "to", "", "exclusive upper bound `TEXT`, like --from")
 	flags.StringVar(&f.where, "where", "", "list only keys whose value matches this `FILTER` in JSON")
 	flags.StringVar(&f.fields, "fields", "", "like --values, but show only these `PATHS` of each value, separated by commas")
+	flags.String("at", "", shell.AtHelp)
+	flags.String("changed-since", "", "list only keys that were written or deleted at or after this `TIME`, written like --at")
+	flags.String("changed-until", "", "with --changed-since: the last `TIME` of those changes")
 	flags.BoolVar(&f.reverse, "reverse", false, "list in descending order; only in a group or with --by")
 	flags.BoolVar(&f.keys.base64, "key-base64", false, "--prefix, --from and --to are base64-encoded, for binary keys")
 	flags.IntVar(&f.limit, "limit", 0, "list at most `N` keys (default: 100 on a terminal, otherwise all)")
@@ -91,6 +98,13 @@ func newListCommand(s *shell.Session) *cobra.Command {
 	s.AddOutputFlag(flags, "table", "json", "raw")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
+		times, err := shell.ResolveTimes(cmd, c, "at", "changed-since", "changed-until")
+		if err != nil {
+			return err
+		}
+		f.at = times["at"].Until
+		f.changedSince = times["changed-since"].Since
+		f.changedUntil = times["changed-until"].Until
 		if f.count {
 			return countKeys(cmd, s, c, args[0], &f)
 		}
@@ -130,6 +144,11 @@ func (f *listFlags) query() (url.Values, error) {
 			query.Set(name, arg)
 		}
 	}
+	for name, at := range map[string]time.Time{"at": f.at, "changed_since": f.changedSince, "changed_until": f.changedUntil} {
+		if !at.IsZero() {
+			query.Set(name, at.UTC().Format(time.RFC3339Nano))
+		}
+	}
 	if f.reverse {
 		query.Set("reverse", "true")
 	}
@@ -143,6 +162,9 @@ func countKeys(cmd *cobra.Command, s *shell.Session, c *client.Client, bucket st
 			return shell.UsageError(fmt.Errorf("--count prints only the number of all matching keys: omit --%s", name))
 		}
 	}
+	if !f.changedSince.IsZero() || !f.changedUntil.IsZero() {
+		return shell.UsageError(errors.New("--count cannot count changed keys: omit it, and pipe the listing through wc -l"))
+	}
 	query, err := f.query()
 	if err != nil {
 		return err
@@ -151,7 +173,7 @@ func countKeys(cmd *cobra.Command, s *shell.Session, c *client.Client, bucket st
 
 	start := time.Now()
 	stop := s.StartProgress(func() string { return fmt.Sprintf("counting keys: %v", time.Since(start).Round(time.Second)) })
-	count, err := c.With(client.Options{R: f.r, Where: f.where}).Count(cmd.Context(), bucket, query.Get("prefix"), selection)
+	count, err := c.With(client.Options{R: f.r, Where: f.where, At: f.at}).Count(cmd.Context(), bucket, query.Get("prefix"), selection)
 	stop()
 	if err != nil {
 		return err
@@ -200,6 +222,12 @@ func listKeys(ctx context.Context, s *shell.Session, c *client.Client, bucket st
 		return s.CheckHasKeys(ctx, bucket)
 	}
 	if cursor != "" && !s.JSON {
+		// A duration would mean another time for the next page.
+		for _, name := range []string{"at", "changed_since", "changed_until"} {
+			if query.Has(name) {
+				cursor += fmt.Sprintf(" --%s %s", strings.ReplaceAll(name, "_", "-"), query.Get(name))
+			}
+		}
 		s.Logf("there may be more keys: use --all, or --cursor %s", cursor)
 	}
 	return nil

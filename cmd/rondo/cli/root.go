@@ -72,6 +72,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 				newDeleteCommand(s),
 				newTxnCommand(s),
 				newListCommand(s),
+				newHistoryCommand(s),
 				newWatchCommand(s),
 				newExplainCommand(s),
 				newBucketsCommand(s),

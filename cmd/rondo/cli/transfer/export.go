@@ -42,6 +42,7 @@ For all fields of a line, see docs/api/export.md.`
 
 const exportExamples = `  rondo export packages packages.ndjson.gz
   rondo export products --where '{"city":"Paris"}' --fields name,price
+  rondo export users users.ndjson --at 2h
   rondo export carts --prefix al --values-only | jq .items`
 
 // atomicPipeWrite is PIPE_BUF of Linux: the bytes that a pipe takes whole or not at all.
@@ -62,6 +63,7 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 	flags.StringVar(&options.Prefix, "prefix", "", "export only keys that start with `PREFIX`")
 	flags.StringVar(&options.Where, "where", "", "export only keys whose value matches this `FILTER` in JSON")
 	flags.StringVar(&options.Fields, "fields", "", "export only these `PATHS` of each value, separated by commas; an import refuses the result")
+	flags.String("at", "", shell.AtHelp)
 	flags.BoolVar(&options.ValuesOnly, "values-only", false, "write only the values, one per line")
 	flags.StringVar(&options.Siblings, "siblings", bulk.AllSiblings, "`POLICY` for keys with siblings: export all, export the newest, or fail")
 	flags.StringVar(&options.Level, "consistency", "", "consistency `LEVEL` of the reads: 1 to n, one, local, quorum, each or all (default: each)")
@@ -84,7 +86,7 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 		ctx, stop := shell.CancelOnInterrupt(cmd.Context(), 0)
 		defer stop()
 		options.Bucket = args[0]
-		return commandError(exportFile(ctx, s, options, fileArgument(args)))
+		return commandError(exportFile(ctx, cmd, s, options, fileArgument(args)))
 	}
 	return cmd
 }
@@ -116,12 +118,17 @@ func checkExportName(path string) error {
 
 // exportFile exports a bucket to path, or to standard output if path is "-", and reports the
 // result.
-func exportFile(ctx context.Context, s *shell.Session, options bulk.ExportOptions, path string) error {
+func exportFile(ctx context.Context, cmd *cobra.Command, s *shell.Session, options bulk.ExportOptions, path string) error {
 	c, err := s.Dial(1)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	times, err := shell.ResolveTimes(cmd, c, "at")
+	if err != nil {
+		return err
+	}
+	options.At = times["at"].Until
 
 	job := newEngine(s, c).NewExport(options)
 	write := func(w io.Writer) error {
