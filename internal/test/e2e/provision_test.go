@@ -66,6 +66,14 @@ func TestProvisioningGuide(t *testing.T) {
 	run(second, defineAPI, code(after(t, guide, "## Remove a user"), "sh"))
 }
 
+func TestHistoryExamples(t *testing.T) {
+	t.Parallel()
+	const page = "../../../docs/api/history.md"
+	r := newReader(t)
+	commands := code(after(t, page, "# History"), "sh") + "\n" + code(after(t, page, "## Erasing a key"), "sh")
+	r.prints(commands, r.bash("", commands))
+}
+
 func TestAdministrationExamples(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
