@@ -172,6 +172,9 @@ type Node struct {
 	// It omits those that the user may not read.
 	OversizedKeys []OversizedKey `json:"oversized_keys,omitempty"`
 
+	// Histories has what this node holds of the history of each bucket with keep_history.
+	Histories map[string]HistorySize `json:"histories,omitempty"`
+
 	// LargeGroups lists oversized key groups, as counted within the last hour.
 	LargeGroups []LargeGroup  `json:"large_groups,omitempty"`
 	Indexes     []IndexBuild  `json:"indexes,omitempty"` // indexes being built
@@ -196,6 +199,12 @@ type OversizedKey struct {
 	Bucket string `json:"bucket"`
 	Index  string `json:"index"`
 	Key    Key    `json:"key"`
+}
+
+// HistorySize is the size of a bucket's history.
+type HistorySize struct {
+	Versions int64 `json:"versions,omitempty"` // earlier states of keys, including their absence before the first write
+	Bytes    int64 `json:"bytes,omitempty"`    // before compression
 }
 
 // LargeGroup is a key group that is too large for a single partition.

@@ -92,6 +92,7 @@ const (
 	WarningFormerMember     = "former_member"     // a replaced or fenced node is running
 	WarningGCBlocked        = "gc_blocked"        // garbage collection has been blocked for 15 minutes
 	WarningHintsStalled     = "hints_stalled"     // hints for a live node have not been delivered for a minute
+	WarningHistorySize      = "history_size"      // the histories of buckets threaten to fill a volume
 	WarningJournalDeleted   = "journal_deleted"   // a file of a node's database was deleted within the last hour
 	WarningOversizedKeys    = "oversized_keys"    // see Node.OversizedKeys
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user

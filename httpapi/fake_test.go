@@ -572,6 +572,7 @@ func (f *replica) Status() api.Node {
 		Name: "n1", ID: strings.Repeat("0", 32), Cluster: "test", Ring: 1, Retired: 1,
 		HTTP: "127.0.0.1:1", Peer: "127.0.0.1:2", Gossip: "127.0.0.1:3", Weight: 1, Version: "test",
 		Incarnation: "00000000000000a1", Ready: true, UptimeS: 1.5, Partitions: 16,
+		Histories:   map[string]api.HistorySize{"b": {Versions: 2, Bytes: 300}},
 		LargeGroups: []api.LargeGroup{{Bucket: "b", Group: "alice", Keys: 2_000_000, Bytes: 1 << 30}},
 
 		Losses: []string{},
@@ -639,7 +640,7 @@ var errNoHistory = request.Reject(api.CodeInvalidArgument, "the bucket keeps no 
 
 func (f *replica) BucketNames(context.Context) ([]string, error) { return f.Buckets(0) }
 
-func (f *replica) BucketSizes(context.Context) map[string]api.BucketSize {
+func (f *replica) BucketSizes(context.Context) (map[string]api.BucketSize, map[string]api.HistorySize) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	sizes := map[string]api.BucketSize{}
@@ -648,7 +649,7 @@ func (f *replica) BucketSizes(context.Context) map[string]api.BucketSize {
 			sizes[key.Bucket] = api.BucketSize{Keys: sum.Keys + 1}
 		}
 	}
-	return sizes
+	return sizes, nil
 }
 
 func (f *replica) AcceptLoss(loss string) error { return problem.Invalid("no loss %s", loss) }

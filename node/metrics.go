@@ -98,6 +98,18 @@ var instanceMetrics = metrics.Table[*instance]{
 		}),
 	metrics.Value(metrics.Storage.Gauge("rondo_change_log_limit_bytes", "Limit for the sum of rondo_change_log_bytes, at which entries are trimmed before keep_changes has passed. It shrinks when the volume is nearly full."),
 		func(in *instance) any { return in.store.Changes().MaxBytes() }),
+	metrics.Series(metrics.Storage.Gauge("rondo_key_history_bytes", "Size of the earlier versions of keys on this node before compression, by bucket with keep_history."),
+		func(in *instance, emit metrics.Emit) {
+			for name, size := range historySizes(in.buckets, in.store) {
+				emit(size.Bytes, "bucket", name)
+			}
+		}),
+	metrics.Series(metrics.Storage.Gauge("rondo_key_history_versions", "Earlier versions of keys on this node, by bucket with keep_history."),
+		func(in *instance, emit metrics.Emit) {
+			for name, size := range historySizes(in.buckets, in.store) {
+				emit(size.Versions, "bucket", name)
+			}
+		}),
 	metrics.Series(metrics.Requests.Gauge("rondo_http_certificate_expiry_seconds", "Time until the TLS certificate in RONDO_HTTP_CERT expires; negative once it has. Absent without that setting."),
 		func(in *instance, emit metrics.Emit) {
 			if in.https != nil {
@@ -122,7 +134,7 @@ var instanceMetrics = metrics.Table[*instance]{
 		func(in *instance) any {
 			return in.coordinator.Linearizable().LockWaiters() + in.transactions.Stats().Waiting
 		}),
-	metrics.Value(metrics.Storage.Gauge("rondo_dropped_keys", "Keys of dropped buckets that this node has not deleted yet."),
+	metrics.Value(metrics.Storage.Gauge("rondo_dropped_keys", "Keys of dropped buckets, and versions of ended histories, that this node has not deleted yet."),
 		func(in *instance) any { return in.store.KeysToPurge() }),
 	metrics.Value(metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because it or their coordinator was removed from the ring, or bucket NAME was created, while it was unreachable."),
 		func(in *instance) any { return in.purger.RecoveredKeys() }),
@@ -173,10 +185,10 @@ var instanceMetrics = metrics.Table[*instance]{
 		func(in *instance) any { return in.jobs.Status().Damaged }),
 	metrics.Value(metrics.Membership.Gauge("rondo_backups_lost", "1 if backups have vanished from the location, else 0."),
 		func(in *instance) any { return in.jobs.Status().HasLost }),
-	metrics.Series(metrics.Membership.Gauge("rondo_job_running", "1 while the cluster runs a job of this kind (backup, restore or deletion), else 0."),
+	metrics.Series(metrics.Membership.Gauge("rondo_job_running", "1 while the cluster runs a job of this kind (backup, restore, deletion or undo), else 0."),
 		func(in *instance, emit metrics.Emit) {
 			running := in.jobs.Status().Running
-			for _, kind := range []api.JobKind{api.JobBackup, api.JobRestore, api.JobDeletion} {
+			for _, kind := range []api.JobKind{api.JobBackup, api.JobRestore, api.JobDeletion, api.JobUndo} {
 				emit(kind == running, "kind", string(kind))
 			}
 		}),
@@ -561,11 +573,11 @@ var repairMetrics = metrics.Table[repairState]{
 }
 
 var tombstoneMetrics = metrics.Table[api.Tombstones]{
-	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_pending", "At least this many tombstones and expired values wait for garbage collection on this node. Counting stops at 64 in each replica group."),
+	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_pending", "At least this many tombstones, expired values and versions older than keep_history wait for garbage collection on this node. Counting stops at 64 in each replica group."),
 		func(t api.Tombstones) any { return t.Waiting }),
-	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_oldest_seconds", "Age of the oldest tombstone or expired value, or 0 if there is none."),
+	metrics.Value(metrics.Tombstones.Gauge("rondo_tombstones_oldest_seconds", "Age of the oldest tombstone or expired value, or 0 if there is none. A version in a history counts from the end of its keep_history."),
 		func(t api.Tombstones) any { return t.OldestS }),
-	metrics.Value(metrics.Tombstones.Counter("rondo_tombstones_collected_total", "Deleted and expired objects that the garbage collector removed on this node. Anti-entropy may remove some first, so replicas can differ."),
+	metrics.Value(metrics.Tombstones.Counter("rondo_tombstones_collected_total", "Deleted and expired objects, and versions older than keep_history, that the garbage collector removed on this node. Anti-entropy may remove some first, so replicas can differ."),
 		func(t api.Tombstones) any { return t.Collected }),
 	metrics.Value(metrics.Tombstones.Counter("rondo_tombstones_refused_total", "Late versions rejected because they had already been garbage collected."),
 		func(t api.Tombstones) any { return t.Refused }),

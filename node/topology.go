@@ -104,17 +104,20 @@ func (d topologyDataAdapter) sharesKeysWith(other ring.NodeID, bucketID string) 
 // DiskSize returns the size of the volume in bytes; 0 = unknown.
 func (d topologyDataAdapter) DiskSize() int64 { return d.store.Stats().TotalBytes }
 
-// BucketSizes returns how many keys this node holds of each bucket that has any, by name.
-func (d topologyDataAdapter) BucketSizes() (map[string]api.BucketSize, error) {
+// BucketSizes returns what this node holds of each bucket that has keys or a history, by name.
+func (d topologyDataAdapter) BucketSizes() (map[string]topology.LocalBucketSize, error) {
 	counts, err := d.store.Listing().KeyCounts()
 	if err != nil {
 		return nil, err
 	}
-	sizes := map[string]api.BucketSize{}
+	sizes := map[string]topology.LocalBucketSize{}
 	for id, keys := range counts {
 		if d.buckets.GenerationState(id) == ring.GenerationCurrent && ring.IsClientBucket(id) {
-			sizes[ring.BucketName(id)] = api.BucketSize{Keys: keys}
+			sizes[ring.BucketName(id)] = topology.LocalBucketSize{Keys: keys}
 		}
+	}
+	for name, history := range historySizes(d.buckets, d.store) {
+		sizes[name] = topology.LocalBucketSize{Keys: sizes[name].Keys, History: history}
 	}
 	return sizes, nil
 }

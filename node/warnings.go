@@ -64,8 +64,11 @@ func (in *instance) ownWarnings() []api.Warning {
 	if in.repairer.CollectionBlockedFor() >= gcBlockedAfter {
 		warnings = append(warnings, api.Warning{
 			Code:    api.WarningGCBlocked,
-			Message: "garbage collection has been blocked for at least 15 minutes, so deleted and expired keys accumulate on disk; with the name of one of these nodes, GET /v1/tombstones?node=NAME says what it waits for.",
+			Message: "garbage collection has been blocked for at least 15 minutes, so deleted and expired keys and old history accumulate on disk; with the name of one of these nodes, GET /v1/tombstones?node=NAME says what it waits for.",
 		})
+	}
+	if message := in.historyWarning.Load(); message != nil && *message != "" {
+		warnings = append(warnings, api.Warning{Code: api.WarningHistorySize, Message: *message})
 	}
 	if message := in.describeClockDoubt(); message != "" {
 		warnings = append(warnings, api.Warning{Code: api.WarningClocksDisagree, Message: message})
@@ -140,6 +143,7 @@ func (in *instance) countLocalWarnings() map[string]int {
 		api.WarningFormerMember:     0,
 		api.WarningGCBlocked:        0,
 		api.WarningHintsStalled:     0,
+		api.WarningHistorySize:      0,
 		api.WarningJournalDeleted:   0,
 		api.WarningOversizedKeys:    0,
 		api.WarningProvisioning:     0,

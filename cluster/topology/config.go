@@ -49,8 +49,8 @@ type Data interface {
 	// EstimateGroupSizes estimates the size of the replica groups on this node without reading all
 	// data.
 	EstimateGroupSizes(ctx context.Context) ([]GroupSize, error)
-	// BucketSizes returns how many keys this node holds of each bucket that has any.
-	BucketSizes() (map[string]api.BucketSize, error)
+	// BucketSizes returns what this node holds of each bucket that has keys or a history.
+	BucketSizes() (map[string]LocalBucketSize, error)
 	// RecoveringGroups lists the replica groups in which this node is recovering: it has lost data
 	// and has not synced since, so its "not found" does not count in read quorums.
 	RecoveringGroups() []ring.ReplicaGroup

@@ -68,8 +68,8 @@ func (d data) EstimateGroupSizes(ctx context.Context) ([]GroupSize, error) {
 	return out, ctx.Err()
 }
 
-func (d data) BucketSizes() (map[string]api.BucketSize, error) {
-	return map[string]api.BucketSize{"b": {Keys: 3}}, nil
+func (d data) BucketSizes() (map[string]LocalBucketSize, error) {
+	return map[string]LocalBucketSize{"b": {Keys: 3}}, nil
 }
 
 func (d data) RecoveringGroups() []ring.ReplicaGroup {

@@ -3,7 +3,6 @@ package topology
 import (
 	"testing"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/golden"
 	"github.com/rondodb/rondo/ring"
 )
@@ -30,7 +29,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.JSON("stop risks", stopRisksResponse{Risks: []string{"risk"}}),
 		golden.JSON("revisions", knownRevisions{Revision: 1, MayHaveLostVotes: true, Pending: 2}),
 		golden.JSON("bucket keys request", bucketKeysRequest{Revision: 1, Bucket: "b"}),
-		golden.JSON("bucket sizes", map[string]api.BucketSize{"b": {Keys: 1}}),
+		golden.JSON("bucket sizes", map[string]LocalBucketSize{"b": {Keys: 1}}),
 		golden.JSON("removal notice", removalNotice{Nodes: []ring.NodeID{"m", "n"}, RemainingS: 1, BlockedBy: "why", Responding: []ring.NodeID{"n"}}),
 		golden.JSON("revision ID", revisionID{Epoch: 1, Revision: 2}),
 		golden.JSON("chosen hash", chosenHash{Known: true, Hash: 3}),

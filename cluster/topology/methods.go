@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
@@ -18,7 +17,7 @@ var (
 	stopRisksMethod     = rpc.Method[stopRisksRequest, stopRisksResponse]{ID: rpc.StopRisks, Timeout: progressTimeout + impairmentsTimeout}
 	removalNoticeMethod = rpc.Method[removalNotice, struct{}]{ID: rpc.RemovalNotice, Timeout: progressTimeout}
 	everStoredMethod    = rpc.Method[bucketKeysRequest, bool]{ID: rpc.BucketEverStored, Timeout: progressTimeout}
-	bucketSizesMethod   = rpc.Method[struct{}, map[string]api.BucketSize]{ID: rpc.BucketSizes, Timeout: progressTimeout}
+	bucketSizesMethod   = rpc.Method[struct{}, map[string]LocalBucketSize]{ID: rpc.BucketSizes, Timeout: progressTimeout}
 
 	// Package paxos encodes its own messages, and sets their deadline.
 	paxosMethod = rpc.Method[[]byte, []byte]{ID: rpc.RingPaxos}
@@ -51,7 +50,7 @@ func (m *Manager) registerHandlers(mux *rpc.Mux) {
 		m.remover.recordRemovalNotice(notice)
 		return struct{}{}, nil
 	})
-	bucketSizesMethod.Handle(mux, func(context.Context, ring.NodeID, struct{}) (map[string]api.BucketSize, error) {
+	bucketSizesMethod.Handle(mux, func(context.Context, ring.NodeID, struct{}) (map[string]LocalBucketSize, error) {
 		return m.config.Data.BucketSizes()
 	})
 }

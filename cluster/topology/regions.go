@@ -259,7 +259,7 @@ func hasRegion(regions []ring.Region, name string) bool {
 // crossRegionBuckets lists the buckets whose default consistency levels need replicas in more than
 // one region, sorted by name. A plan that adds a primary region warns about them.
 func (m *Manager) crossRegionBuckets(ctx context.Context) []string {
-	sizes := m.BucketSizes(ctx) // an incomplete list is still useful advice
+	sizes, _ := m.BucketSizes(ctx) // an incomplete list is still useful advice
 	names := slices.Collect(maps.Keys(sizes))
 	names = slices.AppendSeq(names, maps.Keys(m.config.Buckets.All()))
 	slices.Sort(names)

@@ -274,7 +274,7 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: Member {{ $labels.member }} has blocked tombstone collection for two hours, so deleted and expired keys accumulate.
+          summary: Member {{ $labels.member }} has blocked tombstone collection for two hours, so deleted and expired keys and old history accumulate.
           description: >-
             Run "rondo tombstones" to see why. If the member is down, restart or replace it, or
             remove it if the other disks have room for its data.

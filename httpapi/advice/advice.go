@@ -111,7 +111,7 @@ func (s *Service) busiestFirst(requests map[string]uint64, isVisible func(name s
 	})
 	for _, id := range ids {
 		name := ring.BucketName(id)
-		if current, _ := s.Buckets.Resolve(name); id == current && isVisible(name) {
+		if current, _ := s.Buckets.Resolve(name); id == current && ring.IsClientBucket(id) && isVisible(name) {
 			names = append(names, name)
 		}
 	}

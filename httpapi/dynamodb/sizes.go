@@ -123,7 +123,7 @@ func (x *operationCall) estimateSize(t *table) api.BucketSize {
 	// Estimates from before the table's creation would be those of an earlier table with this name.
 	if estimates == nil || time.Since(estimates.taken) > sizeEstimateAge || estimates.taken.Before(t.Created) {
 		estimates = &sizeEstimates{taken: time.Now()}
-		estimates.sizes = x.config.Node.BucketSizes(x.ctx) // DynamoDB's figures are approximate too
+		estimates.sizes, _ = x.config.Node.BucketSizes(x.ctx) // DynamoDB's figures are approximate too
 		x.service.sizes.Store(estimates)
 	}
 	return estimates.sizes[t.name]

@@ -63,9 +63,9 @@ type Node interface {
 	// Buckets returns the sorted names of up to limit buckets in which this node has, or had, keys.
 	Buckets(limit int) ([]string, error)
 
-	// BucketSizes estimates the size of each bucket in the whole cluster. It waits up to a second
+	// BucketSizes estimates the size of each bucket and history in the whole cluster. It waits up to a second
 	// for other nodes. Buckets may be missing.
-	BucketSizes(ctx context.Context) map[string]api.BucketSize
+	BucketSizes(ctx context.Context) (map[string]api.BucketSize, map[string]api.HistorySize)
 }
 
 // Config holds the dependencies and limits of Handlers. Only IsProvisioning and UsersConfirmed are optional.

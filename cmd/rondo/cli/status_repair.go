@@ -3,6 +3,8 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
@@ -49,7 +51,7 @@ func repairStatusText(responses []shell.NodeResponse[*api.Node]) string {
 	return table.String() + "\n" + warnings
 }
 
-// nodeWarnings returns the conditions on a node that need attention, each as a sentence without its
+// nodeWarnings returns the conditions on a node that deserve a line, each as a sentence without its
 // subject. Every owner reports an oversized key group, so those in reportedGroups are skipped, and
 // new ones are added to it.
 func nodeWarnings(node *api.Node, reportedGroups map[string]bool) []string {
@@ -93,10 +95,30 @@ func nodeWarnings(node *api.Node, reportedGroups map[string]bool) []string {
 	for _, build := range node.Indexes {
 		warn("is building the index %s of bucket %s: %d of %s.", build.Index, build.Bucket, build.Done, shell.Plural(build.Keys, "key"))
 	}
+	if text := historySizeText(node.Histories); text != "" {
+		warnings = append(warnings, text)
+	}
 	if node.Tombstones.BlockedBy != "" {
 		warn("cannot collect %s%s: %s.", lowerBoundPrefix(node.Tombstones), shell.Plural(node.Tombstones.Waiting, "tombstone"), node.Tombstones.BlockedBy)
 	}
 	return warnings
+}
+
+// historySizeText describes the histories on a node, as a sentence without its subject. It is "" if they are empty.
+func historySizeText(histories map[string]api.HistorySize) string {
+	var total int64
+	largest := ""
+	for _, name := range slices.Sorted(maps.Keys(histories)) {
+		total += histories[name].Bytes
+		if histories[name].Bytes > histories[largest].Bytes {
+			largest = name
+		}
+	}
+	if total == 0 {
+		return ""
+	}
+	size := histories[largest]
+	return fmt.Sprintf("keeps %s of history; the largest is that of bucket %s (%s, %s).", shell.Bytes(total), largest, shell.Plural(size.Versions, "version"), shell.Bytes(size.Bytes))
 }
 
 // partitionsText lists the partitions of each node, and when each was last in sync with each of the

@@ -10,7 +10,7 @@ import (
 
 const tombstonesHelp = `Show the tombstones and expired values that await garbage collection on one
 node, or on every node with --all. Counting stops at 64 in each replica group;
-the number is then marked "at least".
+the number is then marked "at least". Versions older than keep_history count too.
 
 See docs/operations/repair.md#tombstones-are-not-collected.`
 
