@@ -247,7 +247,7 @@ func (c client) call(operation, fields string) response {
 // onTable adds the parameter TableName, unless the operation has none.
 func onTable(operation, fields string) string {
 	spansTables := strings.HasPrefix(operation, "Batch") || strings.HasPrefix(operation, "Transact")
-	if spansTables || strings.HasSuffix(operation, "Resource") || operation == "ListTables" {
+	if spansTables || strings.HasSuffix(operation, "Resource") || strings.HasPrefix(operation, "Restore") || operation == "ListTables" {
 		return fields
 	}
 	return strings.TrimSuffix(`"TableName":"$T",`+fields, ",")

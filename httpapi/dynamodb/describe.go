@@ -2,7 +2,6 @@ package dynamodb
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -38,6 +37,7 @@ type tableDescription struct {
 	LocalSecondaryIndexes  []indexDescription `json:",omitempty"`
 	GlobalSecondaryIndexes []indexDescription `json:",omitempty"`
 	SSEDescription         object             `json:",omitempty"`
+	RestoreSummary         object             `json:",omitempty"`
 }
 
 type indexDescription struct {
@@ -100,6 +100,16 @@ func (x *operationCall) describe(name string, definition *schema.Table) *tableDe
 	if definition.WantsEncryption && x.config.EncryptedDisks {
 		description.SSEDescription = object{"Status": "ENABLED"} // without an SSEType, because no KMS is involved
 	}
+	if restore := definition.Restore; restore.Source != "" {
+		description.RestoreSummary = object{
+			"SourceTableArn":    arnPrefix + restore.Source,
+			"RestoreDateTime":   unixSeconds(restore.At),
+			"RestoreInProgress": restore.InProgress,
+		}
+	}
+	if definition.IsRestoring() {
+		description.TableStatus = "CREATING"
+	}
 	for _, attribute := range definition.KeyAttributes() {
 		description.AttributeDefinitions = append(description.AttributeDefinitions, attributeDefinition{attribute.Name, attribute.Type})
 	}
@@ -113,7 +123,7 @@ func (x *operationCall) describe(name string, definition *schema.Table) *tableDe
 			description.LocalSecondaryIndexes = append(description.LocalSecondaryIndexes, described)
 			continue
 		}
-		described.IndexStatus = "ACTIVE"
+		described.IndexStatus = description.TableStatus
 		described.throughputDescription = describeThroughput(index.Capacity)
 		description.GlobalSecondaryIndexes = append(description.GlobalSecondaryIndexes, described)
 	}
@@ -157,7 +167,7 @@ func (x *operationCall) describeTable() error {
 		}
 	}
 
-	if x.CanSeeBucketStatistics(t.name) {
+	if x.CanSeeBucketStatistics(t.name) && !t.IsRestoring() {
 		description.setSizes(x.measure(t))
 	}
 	return x.sendJSON(object{"Table": description})
@@ -251,29 +261,13 @@ func (x *operationCall) listTagsOfResource() error {
 	return x.sendJSON(object{"Tags": tags})
 }
 
-// describeContinuousBackups reports that there are none. Tools such as Terraform ask for every table.
-func (x *operationCall) describeContinuousBackups() error {
-	_, err := x.openNamedTable()
-	if typed, ok := errors.AsType[*typedError](err); ok && typed.errorType == resourceNotFound {
-		typed.errorType = tableNotFound
-	}
-	if err != nil {
-		return err
-	}
-	return x.sendJSON(object{"ContinuousBackupsDescription": object{
-		"ContinuousBackupsStatus":        "DISABLED",
-		"PointInTimeRecoveryDescription": object{"PointInTimeRecoveryStatus": "DISABLED"},
-	}})
-}
-
 // describeEndpoints tells the client to keep using the address that it has used, which may be that of a
 // load balancer.
 func (x *operationCall) describeEndpoints() error {
 	if err := x.decodeInput(&struct{}{}); err != nil {
 		return err
 	}
-	const day = 24 * 60 // minutes
-	return x.sendJSON(object{"Endpoints": []object{{"Address": x.Request.Host, "CachePeriodInMinutes": day}}})
+	return x.sendJSON(object{"Endpoints": []object{{"Address": x.Request.Host, "CachePeriodInMinutes": int(day.Minutes())}}})
 }
 
 // describeLimits reports the highest capacity that all clients can represent, because Rondo has no limit.

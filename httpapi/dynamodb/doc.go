@@ -11,6 +11,7 @@
 //   - Each parameter is honored or refused, except for those that DescribeTable only shows.
 //   - A user who may not see a table cannot find out whether it exists.
 //   - A write that depends on the old item is applied only if the item's revision is unchanged.
+//   - A restored table serves no items until it has all of them.
 //
 // The subpackages do no I/O: expression has the expression language, and sigv4 the signatures. The data
 // model and the definition of a table are in cluster/dynamotable, because restores and imports need
@@ -37,4 +38,6 @@
 //	describe.go     DescribeTable, ListTables and the other descriptions
 //	sizes.go        the item counts and sizes in a description
 //	expiry.go       deleting expired items
+//	recovery.go     the operations of point-in-time recovery
+//	restore_copy.go filling a restored table
 package dynamodb

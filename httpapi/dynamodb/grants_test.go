@@ -41,6 +41,7 @@ func TestOnlyItsManagerChangesATable(t *testing.T) {
 		{"CreateTable", simpleTable},
 		{"UpdateTable", createIndex("g:S")},
 		{"UpdateTimeToLive", enableTTL},
+		{"UpdateContinuousBackups", enableRecovery},
 		{"TagResource", resource + `"Tags":[{"Key":"k","Value":"v"}]`},
 		{"UntagResource", resource + `"TagKeys":["k"]`},
 		{"DeleteTable", ""},

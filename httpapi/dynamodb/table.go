@@ -5,12 +5,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/dynamotable/item"
 	"github.com/rondodb/rondo/cluster/dynamotable/schema"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -75,11 +77,26 @@ func (x *operationCall) openTable(nameOrARN string) (*table, error) {
 	if hasCode(err, api.CodeKeyNotFound) && x.operation.isOnItems() { // DynamoDB then omits the name
 		return nil, newError(resourceNotFound, api.CodeKeyNotFound, item.MessageNotFound)
 	}
+	if err == nil && t.IsRestoring() && x.operation.isOnItems() {
+		t, err = x.awaitRestored()
+	}
 	if err != nil {
 		return nil, err
 	}
 	x.BucketID = t.bucketID
 	return t, nil
+}
+
+// awaitRestored returns the request's table if its restore ends within a moment. Another node may already have
+// described it as ACTIVE, and SDKs do not retry the error.
+func (x *operationCall) awaitRestored() (*table, error) {
+	const propagationTime = 250 * time.Millisecond
+	_ = pacing.Sleep(x.ctx, propagationTime) // if the request ends, the table is merely checked earlier
+	t, err := x.service.findTable(x.AwaitLayout(), x.Bucket)
+	if err == nil && t.IsRestoring() {
+		return nil, newError(resourceNotFound, api.CodeKeyNotFound, "%s: %s", item.MessageNotFound, x.whyIncomplete(t))
+	}
+	return t, err
 }
 
 // confirmIfMissing returns an error if this node does not know a table, but may have missed its creation.

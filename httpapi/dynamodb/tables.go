@@ -131,7 +131,18 @@ func (x *operationCall) createTable() error {
 	}
 	x.Bucket = name
 	definition, err := input.parse()
-	if err := cmp.Or(err, x.checkEncryption(input.SSESpecification), kv.CheckWritable(x.config.Node)); err != nil {
+	if err := cmp.Or(err, x.checkEncryption(input.SSESpecification)); err != nil {
+		return err
+	}
+	if err := x.addTable(name, definition); err != nil {
+		return err
+	}
+	return x.sendJSON(object{"TableDescription": x.describe(name, definition)})
+}
+
+// addTable has the members agree on a new table.
+func (x *operationCall) addTable(name string, definition *schema.Table) error {
+	if err := kv.CheckWritable(x.config.Node); err != nil {
 		return err
 	}
 
@@ -144,7 +155,7 @@ func (x *operationCall) createTable() error {
 		return err
 	}
 
-	err = x.config.Buckets.Update(x.ctx, name, func(current request.Bucket) (request.Bucket, error) {
+	return x.config.Buckets.Update(x.ctx, name, func(current request.Bucket) (request.Bucket, error) {
 		switch {
 		case current.Table != "":
 			return current, tableExistsError(name)
@@ -153,10 +164,6 @@ func (x *operationCall) createTable() error {
 		}
 		return definition.ApplyTo(current, nil)
 	})
-	if err != nil {
-		return err
-	}
-	return x.sendJSON(object{"TableDescription": x.describe(name, definition)})
 }
 
 func tableExistsError(name string) *typedError {
@@ -197,36 +204,44 @@ func isUnconfigured(settings request.Bucket) bool {
 // changeTable has the members agree on a change of a table's schema, and returns the new schema. change
 // is applied to the schema that the change replaces, so concurrent changes are never lost.
 func (x *operationCall) changeTable(nameOrARN string, change func(*schema.Table) error) (*schema.Table, error) {
+	var changed *schema.Table
+	err := x.changeSettings(nameOrARN, func(definition *schema.Table, _ *request.Bucket) error {
+		changed = definition
+		return change(definition)
+	})
+	return changed, err
+}
+
+// changeSettings is changeTable for a change that may also concern the other settings of the bucket.
+func (x *operationCall) changeSettings(nameOrARN string, change func(*schema.Table, *request.Bucket) error) error {
 	t, err := x.openTable(nameOrARN)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := x.admitTableChange(t.name); err != nil {
-		return nil, err
+		return err
 	}
 
-	var changed *schema.Table
-	err = x.config.Buckets.Update(x.ctx, t.name, func(current request.Bucket) (request.Bucket, error) {
+	return x.config.Buckets.Update(x.ctx, t.name, func(current request.Bucket) (request.Bucket, error) {
 		definition, err := schema.Decode(current.Table)
 		if err != nil || definition.ID != t.ID {
 			return current, noSuchTableError(t.name)
 		}
+		if definition.IsRestoring() {
+			return current, newError(resourceInUse, api.CodeConflict, "Attempt to change a resource which is still in use: %s", x.whyIncomplete(t))
+		}
 		obsolete := definition.FieldIndexes()
-		if err := change(definition); err != nil {
+		updated := current
+		if err := change(definition, &updated); err != nil {
 			return current, err
 		}
-		changed = definition
-		updated, err := definition.ApplyTo(current, obsolete)
+		updated, err = definition.ApplyTo(updated, obsolete)
 		if err != nil {
 			return current, err
 		}
 		kv.NoteSettingsChange(x.Call, current, updated)
 		return updated, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return changed, nil
 }
 
 type updateTableInput struct {

@@ -67,7 +67,23 @@ type Table struct {
 	// WantsEncryption is set if the client has asked for encryption at rest. Whether there is any depends on
 	// the disks of the cluster, which may not be the one that created the table.
 	WantsEncryption bool `json:"wants_encryption,omitempty"`
+
+	Restore Restore `json:"restore,omitzero"` // zero unless RestoreTableToPointInTime has created the table
 }
+
+// Restore describes the copy of another table's past into a new table.
+type Restore struct {
+	Source     string    `json:"source"` // the name of that table
+	At         time.Time `json:"at"`
+	InProgress bool      `json:"in_progress,omitempty"` // items are missing
+
+	// History is the ID of the source's history bucket. It entitles the nodes to copy from it, so Encode omits it.
+	History string `json:"history,omitempty"`
+	Copied  int    `json:"copied,omitempty"` // how many segments of the source are complete
+}
+
+// IsRestoring reports whether the table is the incomplete target of a restore.
+func (t *Table) IsRestoring() bool { return t.Restore.InProgress }
 
 // Key is the key schema of a table or an index.
 type Key struct {
@@ -204,7 +220,7 @@ func (t *Table) Check() error {
 
 // checkTimes rejects times that encoding/json decodes but cannot encode, such as those with the offset +24:00.
 func (t *Table) checkTimes() error {
-	for _, at := range []time.Time{t.Created, t.SwitchedToPayPerRequest, t.ClassChanged} {
+	for _, at := range []time.Time{t.Created, t.SwitchedToPayPerRequest, t.ClassChanged, t.Restore.At} {
 		if _, err := at.MarshalJSON(); err != nil {
 			return item.Errorf("the time %s is invalid: use a time in UTC", at.Format(time.RFC3339))
 		}

@@ -53,8 +53,16 @@ func (t *Table) AssignIdentity() {
 // Now returns the present time with the precision that descriptions have.
 func Now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
-// Encode returns the setting "table". Equal schemas have equal encodings.
+// Encode returns the setting "table" for a schema that comes from a client or a backup. Equal schemas have equal
+// encodings. A restore in it cannot continue: the client may have no right to read its source, and a backup may lack
+// items that count as copied.
 func (t *Table) Encode() string {
+	detached := *t
+	detached.Restore.History = ""
+	return detached.encodeAll()
+}
+
+func (t *Table) encodeAll() string {
 	encoded, _ := json.Marshal(t) // cannot fail for a schema that passes Check
 	return string(encoded)
 }
@@ -99,7 +107,7 @@ func (t *Table) ApplyTo(settings request.Bucket, obsolete []string) (request.Buc
 	settings.Linearizable = true
 	settings.Group = item.Delimiter
 	settings.Index = strings.Join(slices.Compact(definitions), "\n")
-	settings.Table = t.Encode()
+	settings.Table = t.encodeAll()
 	if err := fields.ValidateDefinitions(settings.Index); err != nil {
 		return settings, item.Errorf("%v; each distinct key of a secondary index counts as one, and so does TTL", err)
 	}

@@ -137,6 +137,7 @@ const carryNoValues = `
 	home console livez readyz metrics reference openapi problem profile
 	CreateTable UpdateTable DeleteTable UpdateTimeToLive TagResource UntagResource DescribeTable ListTables
 	DescribeTimeToLive ListTagsOfResource DescribeContinuousBackups DescribeEndpoints DescribeLimits
+	UpdateContinuousBackups RestoreTableToPointInTime
 `
 
 // startMaintenance lists the operations with which an admin makes the nodes move values themselves.

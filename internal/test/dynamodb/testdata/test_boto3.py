@@ -385,6 +385,31 @@ class Tables(Case):
         client.untag_resource(ResourceArn=arn, TagKeys=["a"])
         self.assertEqual(client.list_tags_of_resource(ResourceArn=arn)["Tags"], tags[1:])
 
+    def test_point_in_time_recovery(self):
+        table = create_table()
+        restore = {"SourceTableName": table.name, "TargetTableName": unique_name()}
+        with self.fails("PointInTimeRecoveryUnavailableException"):
+            client.restore_table_to_point_in_time(**restore, UseLatestRestorableTime=True)
+        client.update_continuous_backups(
+            TableName=table.name,
+            PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True},
+        )
+        table.put_item(Item=self.key)
+        written = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=1)
+
+        def latest():
+            backups = client.describe_continuous_backups(TableName=table.name)
+            recovery = backups["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]
+            return recovery["LatestRestorableDateTime"]
+
+        wait_until(lambda: latest() > written)
+        table.delete_item(Key=self.key)
+        response = client.restore_table_to_point_in_time(**restore, RestoreDateTime=written)
+        self.assertTrue(response["TableDescription"]["RestoreSummary"]["RestoreInProgress"])
+        restored = resource.Table(restore["TargetTableName"])
+        restored.wait_until_exists(WaiterConfig=WAITER)
+        self.assertEqual(restored.scan()["Items"], [self.key])
+
     def test_endpoints_and_limits(self):
         address = client.describe_endpoints()["Endpoints"][0]["Address"]
         self.assertEqual(address, SETTINGS["endpoint_url"].split("//")[1])
