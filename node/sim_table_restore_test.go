@@ -182,3 +182,12 @@ func TestTableRestoreLeavesTimeToCopy(t *testing.T) {
 		a.awaitRestore("n1", "copy", isRestored)
 	})
 }
+
+func TestStartOfHistoryKeepsTheItemsOfATable(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.onTableOK("n1", "CreateTable", createTable)
+		a.onTableOK("n1", "PutItem", `"Item":{"pk":{"S":"a"}}`)
+		a.ok("n1", "PATCH", "buckets/items", `{"keep_history":"1h"}`)
+		a.wantFields(a.onTableOK("n2", "Scan", ""), `{"Count":1}`)
+	})
+}
