@@ -88,7 +88,7 @@ func TestTableRestoreSurvivesItsNode(t *testing.T) {
 		second, _ := layout.Member(owners[1])
 		copier := first.Name
 		other := second.Name
-		a.do("slow " + copier + " 100ms for 20s")
+		a.do("slow " + copier + " 200ms for 10m")
 		require.Equal(t, http.StatusOK, a.restoreItems(other, "copy", at).Status)
 		a.awaitRestore(other, "copy", func(restore schema.Restore) bool { return restore.Copied > 0 })
 		a.do("wait 1s", "power "+copier+" for 10m")
