@@ -133,3 +133,26 @@ func TestRestoreNeedsGrantsOnBothTables(t *testing.T) {
 	as("write $T", "read "+source.table).fails(restoreTable, latestOf(source), "AccessDeniedException", "manage grant")
 	as("manage $T", "read "+source.table).ok(restoreTable, latestOf(source))
 }
+
+// The items of one partition key are in one segment, which then takes several pages.
+func TestRestoreCopiesEveryPage(t *testing.T) {
+	source := newTable(t, sortedTable)
+	source.ok("UpdateContinuousBackups", enableRecovery)
+	const batches, batchSize = 48, 25
+	for batch := range batches {
+		var puts []string
+		for i := range batchSize {
+			puts = append(puts, fmt.Sprintf(`{"PutRequest":{"Item":{"pk":{"S":"a"},"sk":{"N":"%d"}}}}`, batch*batchSize+i))
+		}
+		source.want("BatchWriteItem", `"RequestItems":{"$T":[`+strings.Join(puts, ",")+`]}`, `{"UnprocessedItems":{}}`)
+	}
+	source.ok("DeleteItem", `"Key":{"pk":{"S":"a"},"sk":{"N":"7"}}`)
+	want := source.readAll("Scan", "")
+	assert.Len(t, want, batches*batchSize-1)
+
+	target := source.withNewName()
+	target.ok(restoreTable, latestOf(source))
+	source.ok("DeleteItem", `"Key":{"pk":{"S":"a"},"sk":{"N":"8"}}`)
+	target.awaitActive()
+	assert.ElementsMatch(t, want, target.readAll("Scan", ""))
+}
