@@ -44,10 +44,13 @@ type Operation struct {
 	// IfMissing makes a restore lose against every write that the read in Context, which found no value,
 	// has not seen.
 	IfMissing bool
-	// SavedAt, unless zero, is when the backup began. IfMissing then does not apply to writes from before
-	// both this time and the key's deletion.
+	// IfUnchanged is IfMissing for a read that found a value. It is for a restore or a delete in a bucket that keeps
+	// history.
+	IfUnchanged bool
+	// SavedAt, unless zero, is when the backup began. The two conditions then do not apply to writes from before
+	// both this time and the last change that the read found.
 	SavedAt time.Time
-	// IgnoreReadOnly lets the restore of an admin write in read-only mode.
+	// IgnoreReadOnly lets the restore or delete of an admin write in read-only mode.
 	IgnoreReadOnly bool
 }
 
@@ -71,12 +74,14 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			return decodeRestoredVersions(raw, &o.Restore)
 		case "if_missing":
 			return json.Unmarshal(raw, &o.IfMissing)
+		case "if_unchanged":
+			return json.Unmarshal(raw, &o.IfUnchanged)
 		case "saved_at":
 			return json.Unmarshal(raw, &o.SavedAt)
 		case "ignore_read_only":
 			return json.Unmarshal(raw, &o.IgnoreReadOnly)
 		}
-		return unknownFieldError("get, put, patch, delete, restore, values, if_missing, saved_at, ignore_read_only")
+		return unknownFieldError("get, put, patch, delete, restore, values, if_missing, if_unchanged, saved_at, ignore_read_only")
 	})
 	if err != nil {
 		return err
@@ -89,14 +94,16 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 		return errors.New(`an operation has one of "get", "put", "patch", "delete" and "restore", with its key`)
 	case isRestore && (len(o.Restore) == 0 || fields.describesValue()):
 		return errors.New(`a "restore" has its versions in "values", each with its own "content_type" and "expires"`)
-	case !o.SavedAt.IsZero() && !o.IfMissing:
-		return errors.New(`"saved_at" needs "if_missing"`)
+	case !o.SavedAt.IsZero() && !o.IfMissing && !o.IfUnchanged:
+		return errors.New(`"saved_at" needs "if_missing" or "if_unchanged"`)
+	case o.IfMissing && (o.IfUnchanged || !isRestore):
+		return errors.New(`only a "restore" has "if_missing", which excludes "if_unchanged"`)
 	case isRestore:
 		return nil
 	case o.Restore != nil:
 		return errors.New(`only a "restore" has "values"`)
-	case o.IfMissing, o.IgnoreReadOnly:
-		return errors.New(`only a "restore" has "if_missing" and "ignore_read_only"`)
+	case !o.Delete && (o.IfUnchanged || o.IgnoreReadOnly):
+		return errors.New(`only a "restore" or a "delete" has "if_unchanged" and "ignore_read_only"`)
 	case o.Patch:
 		return fields.decodePatch(b, &o.Value)
 	case !o.Get && !o.Delete:
@@ -276,6 +283,9 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 	}
 	if o.IfMissing {
 		dst = append(dst, `,"if_missing":true`...)
+	}
+	if o.IfUnchanged {
+		dst = append(dst, `,"if_unchanged":true`...)
 	}
 	if !o.SavedAt.IsZero() {
 		dst = AppendString(append(dst, `,"saved_at":`...), o.SavedAt.UTC().Format(time.RFC3339Nano))

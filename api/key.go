@@ -28,6 +28,9 @@ type Object struct {
 	Context string `json:"context"`
 	// Values lists the siblings, newest first. It is empty if the key was not found.
 	Values []Value `json:"values,omitempty"`
+	// Modified is the time of the key's last change, if that was a delete, or a write that has expired. It is zero once
+	// that is garbage collected. If the key has other values, only a batch sets it.
+	Modified time.Time `json:"-"`
 
 	Version     string    `json:"version,omitempty"`      // writes: identifies the new version
 	ContentType string    `json:"content_type,omitempty"` // PUT: the content type it is stored with

@@ -21,6 +21,8 @@ type PastVersion struct {
 	Deleted bool `json:"deleted,omitempty"`
 	// Expired is set for a write whose value has expired since, and so is not shown.
 	Expired bool `json:"expired,omitempty"`
+	// ExpiredAt says when, if that is still known.
+	ExpiredAt time.Time `json:"expired_at,omitzero"`
 	// Values has the written value, followed by any siblings. In a merge bucket, it is the whole document.
 	Values []Value `json:"values"`
 }

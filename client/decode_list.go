@@ -96,6 +96,8 @@ func (s *objectScanner) result(r *api.Result) {
 			r.Values = s.versions()
 		case "version":
 			r.Version = s.text()
+		case "modified":
+			r.Modified = s.time()
 		case "expires":
 			r.Expires = s.time()
 		case "receipt":

@@ -178,7 +178,7 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 	var e *Error
 	switch {
 	case errors.As(err, &e) && e.Code == api.CodeKeyNotFound:
-		*object = api.Object{ResponseMeta: e.ResponseMeta, Bucket: e.Bucket, Key: e.Key, Context: e.Context}
+		*object = api.Object{ResponseMeta: e.ResponseMeta, Bucket: e.Bucket, Key: e.Key, Context: e.Context, Modified: e.Modified}
 		if e.Receipt != nil {
 			if err := json.Unmarshal(e.Receipt, &object.Receipt); err != nil {
 				return nil, fmt.Errorf("response from %s: decode JSON: %w", e.From, err)

@@ -283,7 +283,7 @@ func (c *Coordinator) planBatch(ctx context.Context, items []*Write, memory *bud
 		switch {
 		case e != nil || !c.canBatch(&p):
 			putSingly(item)
-		case p.target.bucket.Merge, mayReplaceExpiredValue(&p.value, &p.options):
+		case p.target.bucket.Merge, checksAgainstQuorum(&p.value, &p.options):
 			read := &Read{Key: p.target.key, Options: baseReadOptions(p.target, &p.value, &p.options)}
 			reads = append(reads, read)
 			awaitingRead[read] = &batchPlan{writePlan: p, item: item}

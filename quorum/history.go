@@ -24,6 +24,7 @@ type HistoryPage struct {
 type PastState struct {
 	Object   vclock.Object // as readers see it now
 	Time     uint64        // of the write, in nanoseconds since 1970
+	Expiry   uint64        // of the written value, likewise; 0 = never
 	IsDelete bool
 }
 
@@ -54,7 +55,7 @@ func (c *Coordinator) History(ctx context.Context, key ring.Key, upTo uint64, li
 			if err != nil {
 				return historyError(err)
 			}
-			page.States = append(page.States, PastState{Object: visible, Time: state.MaxTime(), IsDelete: state.Siblings[0].IsDelete()})
+			page.States = append(page.States, PastState{Object: visible, Time: state.MaxTime(), Expiry: state.Siblings[0].Expiry, IsDelete: state.Siblings[0].IsDelete()})
 		}
 		return nil
 	})

@@ -98,7 +98,7 @@ func (w *write) shareMergedDocument(ctx context.Context, hadMore tally.Set) *req
 // baseReadOptions returns the options of the read that precedes a write in a merge bucket.
 func baseReadOptions(t *target, value *request.Value, options *WriteOptions) ReadOptions {
 	read := t.readBeforeWriteOptions(options)
-	if !value.RestoresIfMissing() { // its context is that of a tombstone, which may be garbage collected by now
+	if !value.RestoresConditionally() { // the versions in its context may be garbage collected by now
 		read.Session = options.Context
 	}
 	read.purpose = baseRead

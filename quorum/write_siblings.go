@@ -44,7 +44,7 @@ func (lastWriteWinsProtocol) check(value request.Value, options WriteOptions) *r
 // readFirstIfNeeded performs the reads that a few writes need before their first round. It returns the
 // versions to replace that the local store may lack.
 func (w *write) readFirstIfNeeded(ctx context.Context) (vclock.Object, *request.Error) {
-	if mayReplaceExpiredValue(&w.version.Value, &w.options) {
+	if checksAgainstQuorum(&w.version.Value, &w.options) {
 		base, e := w.readBase(ctx)
 		if e != nil {
 			return vclock.Object{}, e
@@ -61,11 +61,11 @@ func (w *write) readFirstIfNeeded(ctx context.Context) (vclock.Object, *request.
 	return w.readExisting(ctx)
 }
 
-// mayReplaceExpiredValue reports whether a write restores a key that had versions, but no value, when it
-// was read. A fast clock may have hidden a value from that read. So the write reads first, as in a merge
-// bucket, and the clocks of a majority decide.
-func mayReplaceExpiredValue(value *request.Value, options *WriteOptions) bool {
-	return value.RestoresIfMissing() && options.Context != nil
+// checksAgainstQuorum reports whether a write conditionally restores a key that had versions when it was read. A
+// fast clock may have hidden a value from that read, and the coordinator may have missed one. So the write reads first,
+// as in a merge bucket, and the clocks of a majority decide.
+func checksAgainstQuorum(value *request.Value, options *WriteOptions) bool {
+	return value.RestoresConditionally() && options.Context != nil
 }
 
 // mustReadFirst reports whether a blind write cannot rely on a second round to replace all

@@ -286,6 +286,9 @@ func (h *Handlers) operationValue(c *call.Call, op *api.Operation) (request.Valu
 	if op.Restore != nil {
 		return h.restoreValue(c, op)
 	}
+	if op.Delete && (op.IfUnchanged || op.IgnoreReadOnly) { // it restores the absence of a value
+		return h.withRestoreOptions(c, op, request.Value{Delete: true, Restore: &request.Restore{}})
+	}
 	if op.Delete {
 		return request.Value{Delete: true}, nil
 	}
@@ -369,6 +372,9 @@ func encodeBatchReadResult(c *call.Call, read *quorum.Read, fullReceipt bool, vi
 	out.Buf = append(out.Buf, `{"status":200,"context":"`...)
 	out.Buf = view.appendContext(out.Buf, c, c.Key, read.Result.Object)
 	out.Buf = append(out.Buf, '"')
+	if newest := &read.Result.Object.Siblings[0]; newest.Tombstone {
+		out.Buf = appendModified(out.Buf, newest.Time)
+	}
 	writeValuesField(out, read.Result.Object, view)
 	out.Buf = append(out.Buf, `,"receipt":`...)
 	out.Buf = appendReadReceipt(out.Buf, &read.Result.Receipt, fullReceipt)
@@ -391,6 +397,9 @@ func encodeBatchWriteResult(c *call.Call, write *quorum.Write, fullReceipt bool)
 	out.Buf = append(out.Buf, '"')
 	out.Buf = appendWrittenVersion(out.Buf, token, &write.Result)
 	out.Buf = appendExpiry(out.Buf, write.Result.Expiry)
+	if write.Value.Restore != nil {
+		out.Buf = appendModified(out.Buf, write.Result.Context.Time)
+	}
 	out.Buf = append(out.Buf, `,"receipt":`...)
 	out.Buf = appendWriteReceipt(out.Buf, &write.Result.Receipt, fullReceipt)
 	out.Buf = append(out.Buf, '}')
@@ -403,6 +412,10 @@ func operationProblem(c *call.Call, err error) *api.Problem {
 		c.Logger().Error("operation failed", "error", err)
 	}
 	return p
+}
+
+func appendModified(dst []byte, timestamp uint64) []byte {
+	return append(appendTimestamp(append(dst, `,"modified":"`...), timestamp), '"')
 }
 
 func appendProblem(dst []byte, p *api.Problem) []byte {

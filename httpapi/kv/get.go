@@ -135,6 +135,9 @@ func keyNotFound(c *call.Call, result *quorum.ReadResult, at uint64, fullReceipt
 		p.Detail = "the key was deleted, or has expired; a write creates it again"
 		p.Context = c.Tokens.Encode(c.BucketID, c.Key, result.Object.Context())
 	}
+	if len(result.Object.Siblings) > 0 {
+		p.Modified = timestampToTime(result.Object.MaxTime())
+	}
 	if at != 0 {
 		p.Detail = "the key had no value at that time, or that value has expired or was erased"
 	}

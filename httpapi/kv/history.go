@@ -83,6 +83,9 @@ func (h *Handlers) getHistory(c *call.Call, query *KeyQuery, options quorum.Read
 			out.Buf = append(out.Buf, `,"deleted":true`...)
 		} else if state.Object.Siblings[0].Tombstone {
 			out.Buf = append(out.Buf, `,"expired":true`...)
+			if state.Expiry != 0 {
+				out.Buf = fmt.Appendf(out.Buf, `,"expired_at":"%s"`, appendTimestamp(nil, state.Expiry))
+			}
 		}
 		writeValuesField(out, state.Object, query.view)
 		out.Buf = append(out.Buf, '}')

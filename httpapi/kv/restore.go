@@ -62,8 +62,17 @@ func (h *Handlers) restoreValue(c *call.Call, op *api.Operation) (request.Value,
 	if revision > maxRevision && !c.IsAdmin() {
 		return request.Value{}, problem.Invalid("revision %d is ahead of this node's clock: correct the clock, or restore as an admin", revision)
 	}
-	value := request.RestoreValue(versions, revision)
+	return h.withRestoreOptions(c, op, request.RestoreValue(versions, revision))
+}
+
+// withRestoreOptions completes the Restore of a value.
+func (h *Handlers) withRestoreOptions(c *call.Call, op *api.Operation, value request.Value) (request.Value, error) {
+	// Only once all nodes understand the condition can a bucket keep history.
+	if op.IfUnchanged && h.config.Buckets.Histories()[c.BucketID].Keep == 0 {
+		return request.Value{}, problem.Invalid(`"if_unchanged" needs a bucket with keep_history`)
+	}
 	value.Restore.IfMissing = op.IfMissing
+	value.Restore.IfUnchanged = op.IfUnchanged
 	value.Restore.EnforceEntryLimit = !c.User.IsAllowed(auth.Manage, c.Bucket, "") // a manager could drop the index anyway
 	value.Restore.SavedAt = uint64(max(0, op.SavedAt.Sub(time.Unix(0, 0))))        // unlike UnixNano, Sub cannot overflow
 	return value, nil

@@ -16,7 +16,7 @@ import (
 // see the join of all siblings.
 
 // ReadBase is what the coordinator read from the replicas before a write in a merge bucket. In
-// other buckets, the restore of a missing key may have one too.
+// other buckets, a conditional restore may have one too.
 type ReadBase struct {
 	// Object is the merged result of the read.
 	Object vclock.Object
@@ -69,11 +69,11 @@ func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vcloc
 	}
 	release := document.Reserve(old.Siblings, w.Value.Bytes)
 	defer release()
-	if w.Value.RestoresIfMissing() {
+	if w.Value.RestoresConditionally() {
 		if w.isEarlierAttempt(old) {
 			return w.repeatAttempt(old), nil
 		}
-		if err := w.checkStillMissing(old, timestampFloor); err != nil {
+		if err := w.checkUnchanged(old, timestampFloor); err != nil {
 			return vclock.Object{}, err
 		}
 	}
@@ -96,7 +96,7 @@ func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vcloc
 		return vclock.Object{}, timestampError(err)
 	}
 	change := document.Version{Dot: vclock.Dot{Actor: w.Actor, Counter: old.Clock.NextCounter(w.Actor)}, Time: timestamp}
-	change.Weak = w.Value.RestoresIfMissing()
+	change.Weak = w.Value.RestoresConditionally()
 
 	doc, expiry, err := w.currentDocument(old, change)
 	if err != nil {
@@ -105,7 +105,7 @@ func (w *Write) applyToDocument(old vclock.Object, timestampFloor uint64) (vcloc
 	if w.MustExist && !doc.Exists() {
 		return vclock.Object{}, request.Reject(api.CodePreconditionFailed, "the key does not exist: nothing was written")
 	}
-	if !doc.Exists() && doc.ExpiredAt() == 0 {
+	if (!doc.Exists() || w.revertsDocument()) && doc.ExpiredAt() == 0 {
 		// An older write can revive expired contents, whose counters would then add to the restored ones.
 		change.Floor = w.restoreFloor(replaced)
 	}
@@ -200,7 +200,7 @@ func (w *Write) changeDocument(doc *document.Document, change document.Version, 
 		return nil
 	case w.Value.Patch:
 		return doc.Patch(change, w.Value.Bytes)
-	case change.Weak:
+	case w.Value.RestoresIfMissing():
 		// The document has no value. What it still holds is only hidden, because a write that the restore
 		// has not seen may have extended its TTL.
 		doc.Expire(change.Time)

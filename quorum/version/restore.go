@@ -10,7 +10,7 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// A restore of a missing key must lose against every newer write that its read has not seen. If the
+// A conditional restore must lose against every newer write that its read has not seen. If the
 // coordinator knows such a write, it rejects the restore. For all others, the restored version is weak:
 // see vclock.Precedence.
 
@@ -21,7 +21,10 @@ func (w *Write) isEarlierAttempt(object vclock.Object) bool {
 	newest := vclock.Sibling{Expiry: w.Value.Expiry, ContentType: w.Value.ContentType, Value: w.Value.Bytes}
 	wanted := append([]vclock.Sibling{newest}, w.Value.OlderSiblings()...)
 	return slices.EqualFunc(object.Siblings, wanted, func(stored, saved vclock.Sibling) bool {
-		return vclock.IsWeak(stored) && !seen.Contains(stored.Dot) && stored.Expiry == saved.Expiry && hasSameValue(stored, saved)
+		if stored.Precedence != w.precedence(object, seen) || seen.Contains(stored.Dot) || stored.IsDelete() != w.Value.Delete {
+			return false
+		}
+		return w.Value.Delete || stored.Expiry == saved.Expiry && hasSameValue(stored, saved)
 	})
 }
 
@@ -53,9 +56,9 @@ func (w *Write) repeatAttempt(object vclock.Object) vclock.Object {
 	return object
 }
 
-// checkStillMissing rejects the restore of a missing key if the key has a value, or was written after
-// the read whose context the restore has.
-func (w *Write) checkStillMissing(object vclock.Object, timestampFloor uint64) error {
+// checkUnchanged rejects a conditional restore if the key was written after the read whose context the restore
+// has, or if it has gained or lost its value in another way.
+func (w *Write) checkUnchanged(object vclock.Object, timestampFloor uint64) error {
 	seen := w.replacedContext(object).Clock
 	now := max(w.Base.Now, vclock.ExpiryDeleted)
 	hasValue := false
@@ -79,16 +82,27 @@ func (w *Write) checkStillMissing(object vclock.Object, timestampFloor uint64) e
 		}
 		hasValue = doc.Exists()
 	}
-	if hasValue {
+	if hasValue && w.Value.Restore.IfMissing {
 		return request.Reject(api.CodePreconditionFailed, "the key exists: nothing was written")
 	}
+	if !hasValue && w.Value.Restore.IfUnchanged {
+		return request.Reject(api.CodePreconditionFailed, "the key does not exist: nothing was written")
+	}
 	return nil
+}
+
+// revertsDocument reports whether the write conditionally replaces a document that exists.
+func (w *Write) revertsDocument() bool {
+	return w.Type == request.Merging && w.Value.Restore != nil && w.Value.Restore.IfUnchanged
 }
 
 // precedence returns the precedence of the new version. replaced covers the stored versions that it
 // replaces.
 func (w *Write) precedence(stored vclock.Object, replaced vclock.Clock) vclock.Precedence {
-	if w.Value.RestoresIfMissing() || w.DiscardsExpired { // a discard must not overrule a restore
+	if w.revertsDocument() {
+		return vclock.WeakToDeletes
+	}
+	if w.Value.RestoresConditionally() || w.DiscardsExpired { // a discard must not overrule a restore
 		return vclock.Weak
 	}
 	keepsWeakVersion := slices.ContainsFunc(stored.Siblings, func(s vclock.Sibling) bool {
@@ -101,10 +115,10 @@ func (w *Write) precedence(stored vclock.Object, replaced vclock.Clock) vclock.P
 }
 
 // restoreFloor returns the floor of a weak version, and 0 for any other. Backups do not record when a
-// value was written, so the start of the backup stands in for that. The tombstone that the restore has
-// read limits it: a write after the delete wins, whatever clock or cluster the backup is from.
+// value was written, so the start of the backup stands in for that. The last change that the restore
+// has read limits it: a later write wins, whatever clock or cluster the backup is from.
 func (w *Write) restoreFloor(read vclock.Context) uint64 {
-	if !w.Value.RestoresIfMissing() {
+	if !w.Value.RestoresConditionally() {
 		return 0
 	}
 	return min(w.Value.Restore.SavedAt, read.Time)

@@ -19,12 +19,12 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 		return vclock.Object{}, e
 	}
 	replaced := w.replacedContext(stored)
-	if w.Value.RestoresIfMissing() {
+	if w.Value.RestoresConditionally() {
 		stored = ResolveSiblings(w.Type, w.mergedWithBase(stored))
 		if w.isEarlierAttempt(stored) {
 			return w.repeatAttempt(stored), nil
 		}
-		if err := w.checkStillMissing(stored, timestampFloor); err != nil {
+		if err := w.checkUnchanged(stored, timestampFloor); err != nil {
 			return vclock.Object{}, err
 		}
 		replaced.Clock = replaced.Clock.Join(stored.Clock)
@@ -158,7 +158,7 @@ func (w *Write) ReplaceOlderVersions(object vclock.Object, timestampFloor uint64
 // DependsOnClock reports whether the version that Apply has created needs Rewrite if Now was behind. A write in
 // a merge bucket never does, because it learns the time from its read.
 func (w *Write) DependsOnClock() bool {
-	return w.Type != request.Merging && !w.Value.RestoresIfMissing() && (w.ExpiryByTTL != 0 || w.mustBeLatest())
+	return w.Type != request.Merging && !w.Value.RestoresConditionally() && (w.ExpiryByTTL != 0 || w.mustBeLatest())
 }
 
 // mustBeLatest reports whether the write would be lost if it had an earlier timestamp than the previous one.

@@ -25,7 +25,7 @@ type Version struct {
 	Dot  vclock.Dot
 	Time uint64 // hybrid timestamp, in nanoseconds since 1970
 
-	// Weak marks the assignments of a version with the precedence vclock.Weak. They lose against all
+	// Weak marks the assignments of a conditional restore. They lose against all
 	// concurrent changes later than Floor, even after a patch has carried them into a normal version.
 	Weak  bool
 	Floor uint64 // see vclock.Sibling.SetFloor; 0 unless Weak

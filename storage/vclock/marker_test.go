@@ -32,7 +32,7 @@ func TestShrinkingChangesNothingForReaders(t *testing.T) {
 					version.ContentType = TypeText
 					version.Value = []byte("v")
 					version.Expiry = rapid.SampledFrom([]uint64{now - 1, now, now + 1, 0}).Draw(t, "expiry")
-					version.Precedence = rapid.SampledFrom([]Precedence{Normal, Weak, BesideWeak}).Draw(t, "precedence")
+					version.Precedence = rapid.SampledFrom([]Precedence{Normal, Weak, BesideWeak, WeakToDeletes}).Draw(t, "precedence")
 				}
 				i := anyReplica.Draw(t, "coordinator")
 				seen := plain[anyReplica.Draw(t, "context")].Clock

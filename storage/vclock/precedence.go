@@ -15,13 +15,16 @@ const (
 	// Normal is the precedence of almost all writes.
 	Normal Precedence = iota
 
-	// Weak marks a version that a restore has written to a key without a value, or that discards an
-	// expired document.
+	// Weak marks a version that a conditional restore has written, or that discards an expired document.
 	Weak
 
 	// BesideWeak marks a write whose coordinator had a weak version, and kept it as a sibling. The two
 	// did not overlap, so the usual rules for siblings apply.
 	BesideWeak
+
+	// WeakToDeletes replaces Weak where a restore replaces a document. Hiding its fields because of a patch would leave
+	// neither them nor those that they have replaced. So only a delete does, and other writes win field by field.
+	WeakToDeletes
 )
 
 // overlapWindow is how much later than a weak version a value may be, and still hide it, in nanoseconds.
@@ -40,18 +43,20 @@ func (s *Sibling) SetFloor(floor uint64) {
 // IsWeakAgainst reports whether s is weak, and the other version is later than its floor.
 func (s *Sibling) IsWeakAgainst(other Sibling) bool {
 	floor, _ := binary.Uvarint(s.Metadata) // 0 if there is none
-	return s.Precedence == Weak && other.Time > floor
+	return canLose(*s) && other.Time > floor
 }
 
 // IsOverruled reports whether s is a weak version that has lost against one of its siblings.
 func (s *Sibling) IsOverruled(siblings []Sibling) bool {
-	if s.Precedence != Weak {
+	if !canLose(*s) {
 		return false
 	}
 	return slices.ContainsFunc(siblings, func(other Sibling) bool {
 		switch {
-		case IsWeak(other), !s.IsWeakAgainst(other):
+		case canLose(other), !s.IsWeakAgainst(other):
 			return false
+		case s.Precedence == WeakToDeletes:
+			return other.IsDelete()
 		case other.Precedence == BesideWeak: // it is later than the weak versions that it has kept
 			return other.Time <= s.Time
 		}
@@ -62,10 +67,12 @@ func (s *Sibling) IsOverruled(siblings []Sibling) bool {
 // IsWeak reports whether the version has the precedence Weak.
 func IsWeak(s Sibling) bool { return s.Precedence == Weak }
 
+func canLose(s Sibling) bool { return IsWeak(s) || s.Precedence == WeakToDeletes }
+
 // HideOverruled returns the object with its overruled versions turned into deletes. The result is for
 // reading, and must not be stored.
 func (o Object) HideOverruled() Object {
-	if len(o.Siblings) < 2 || !slices.ContainsFunc(o.Siblings, IsWeak) {
+	if len(o.Siblings) < 2 || !slices.ContainsFunc(o.Siblings, canLose) {
 		return o
 	}
 	hidden := slices.Clone(o.Siblings)

@@ -71,8 +71,8 @@ var previewItem = regexp.MustCompile(strings.Join([]string{
 	`^go (api\.(Reset\w+|WatchEvent\.(Reason|More))|client\.(Client\.Changes|Change\w*))\b`,
 	`/v1/digests/|[Ss]ector|^go api\.(Digests|UnknownDigest)\b`,
 	`/v1/cluster/(txn-logs|lineage|backup)\b|^go api\.(TxnLog|Lineage|BackupSecret|SealedUsers|LastBackup)`,
-	`POST /v1/kv/\{bucket\} (query large|request \S+ \[\]\.(restore|values|if_missing|saved_at))\b|ignore_read_only`,
-	`^go api\.(Operation\.(Restore|IfMissing|SavedAt|IgnoreReadOnly)|Versions|MaxRestoreBytes|MaxMerged\w+)\b`,
+	`POST /v1/kv/\{bucket\} (query large|request \S+ \[\]\.(restore|values|if_missing|if_unchanged|saved_at))\b|ignore_read_only`,
+	`^go api\.(Operation\.(Restore|IfMissing|IfUnchanged|SavedAt|IgnoreReadOnly)|Versions|MaxRestoreBytes|MaxMerged\w+)\b`,
 }, "|"))
 
 // internalItem matches the items under "What is not stable" in docs/stability.md.
