@@ -21,6 +21,7 @@ var operatorActions = map[string]string{
 	"PUT /v1/cluster/backup":           "recorded a backup",
 	"POST /v1/backups":                 "requested a backup",
 	"POST /v1/backups/{id}/restore":    "requested a restore",
+	"POST /v1/undo/{bucket}":           "requested an undo in bucket",
 	"PATCH /v1/backups/{id}":           "kept or released backup",
 	"DELETE /v1/backups/{id}":          "requested the deletion of backup",
 	"DELETE /v1/jobs/{id}":             "cancelled a job",

@@ -71,6 +71,10 @@ func (fakeJobs) StartRestore(context.Context, jobs.Caller, string, api.RestoreRe
 	return fakeJob(api.JobRunning), nil
 }
 
+func (fakeJobs) StartUndo(context.Context, jobs.Caller, string, api.UndoRequest) (api.Job, error) {
+	return fakeJob(api.JobRunning), nil
+}
+
 func (fakeJobs) Jobs(context.Context) ([]api.Job, error) {
 	return []api.Job{fakeJob(api.JobFailed)}, nil
 }
@@ -202,6 +206,7 @@ func TestJobsAreAudited(t *testing.T) {
 		p.status(rawRequest("", "POST /v1/backups", ""))
 		p.status(rawRequest("", "POST /v1/backups/latest/restore", `{"overwrite":true}`))
 		p.status(rawRequest("", "POST /v1/backups/latest/restore", `{"bucket":"b","prefix":"alice"}`))
+		p.status(rawRequest("", "POST /v1/undo/carts", `{"since":"20m","keys":["alice"]}`))
 		p.status(rawRequest("", "PATCH "+someBackupPath+"?force=true", `{"keep_until":"2999-12-31"}`))
 		p.status(rawRequest("", "DELETE "+someBackupPath, ""))
 		p.status(rawRequest("", "DELETE "+someBackupPath+"?force=true", ""))
@@ -209,6 +214,8 @@ func TestJobsAreAudited(t *testing.T) {
 		p.status(rawRequest("", "POST /v1/cluster/txn-logs", ""))
 	})
 	assert.Regexp(t, `prefix.*\(hidden\)`, log.String())
+	assert.Regexp(t, `action="POST /v1/undo".*carts.*20m`, log.String())
+	assert.NotContains(t, log.String(), "alice")
 	assert.Contains(t, log.String(), `action="POST /v1/backups"`)
 	assert.Regexp(t, `action="POST /v1/backups/restore".*latest.*overwrite`, log.String())
 	assert.Regexp(t, `action="PATCH /v1/backups\?force=true".*2026-12-24T02:00:00Z.*2999-12-31`, log.String())

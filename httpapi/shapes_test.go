@@ -39,6 +39,7 @@ var shapes = []struct {
 	{api.KeptBackup{}, "KeptBackup"},
 	{api.Lineage{}, "Lineage"},
 	{api.RestoreRequest{}, "RestoreRequest"},
+	{api.UndoRequest{}, "UndoRequest"},
 	{api.Jobs{}, "Jobs"},
 	{api.Job{}, "Job"},
 	{api.TxnLog{}, "TxnLog"},

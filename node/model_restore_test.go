@@ -152,7 +152,7 @@ func (i restoreInterceptor) RoundTrip(request *http.Request) (*http.Response, er
 		return nil, err
 	}
 	request.Body = io.NopCloser(bytes.NewReader(body))
-	if bytes.HasPrefix(body, []byte(`[{"restore":`)) {
+	if bytes.HasPrefix(body, []byte(`[{"restore":`)) || bytes.Contains(body, []byte(`"if_unchanged"`)) {
 		return i.hook(send)
 	}
 	return send()

@@ -160,6 +160,7 @@ func TestKeysStayOutOfLogsAndStatus(t *testing.T) {
 				`POST import/b {"key":"KEY","value":"KEY"}`,
 				`POST txn [{"bucket":"locks","put":"KEY","value":"KEY"}]`,
 				`POST backups/latest/restore {"bucket":"b","prefix":"KEY"}`,
+				`POST undo/b {"since":"1s","prefix":"KEY"}`,
 				`DELETE kv/locks?prefix=KEY`,
 			} {
 				parts := append(strings.Fields(strings.ReplaceAll(line, "KEY", secret)), "")

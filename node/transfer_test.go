@@ -44,7 +44,7 @@ func runTransfer(s *simulation, h *simHost, args ...string) (string, int) {
 	}
 	root := &cobra.Command{Use: "rondo", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(transfer.NewBackupCommand(session), transfer.NewRestoreCommand(session), transfer.NewJobCommand(session), transfer.NewCopyCommand(session),
-		transfer.NewExportCommand(session), transfer.NewImportCommand(session))
+		transfer.NewExportCommand(session), transfer.NewImportCommand(session), transfer.NewUndoCommand(session))
 	code := session.Run(context.Background(), root, args)
 	return stdout.String() + stderr.String(), code
 }

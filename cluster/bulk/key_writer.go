@@ -16,8 +16,8 @@ import (
 // maxRounds is how many times keyWriter tries a key that other clients keep changing.
 const maxRounds = 20
 
-// keyWriter writes given versions of keys into a bucket, for restore and copy. A key without a
-// value gets them. A key with different values is skipped, unless overwrite is set.
+// keyWriter writes given versions of keys into a bucket, for restore, copy and undo. A key without a
+// value gets them. A key with different values is skipped, unless overwrite or reverts is set.
 //
 // It reads each key first and writes it atomically, with the context of that read, so a run can be
 // repeated after any interruption. Without overwrite, that write loses against newer ones that the read has not
@@ -27,19 +27,21 @@ type keyWriter struct {
 	reader   *targetReader  // writers that run concurrently should share it
 	bucket   string
 	settings api.Bucket // of that bucket
-	savedAt  time.Time  // when the backup began; zero for a copy
+	savedAt  time.Time  // see api.Operation.SavedAt; zero for a copy
 	stats    *writeStats
 	terms    Terms
 	now      func() time.Time
 	warnf    func(format string, args ...any)
 
 	overwrite      bool // replace keys that have different values
+	reverts        bool // replace them unless they change meanwhile, and delete the keys that are given no versions
 	dryRun         bool // count the keys that would be written, but write nothing
 	ignoreReadOnly bool // write in read-only mode too
 	noExpiry       bool // write all versions, without their expiry times
 
 	changed  Interval          // unless it is zero, only keys whose last change is in it are written
 	onDryRun func(name string) // see RestoreOptions.OnDryRun; may be nil
+	onSpared func(name string) // likewise, for each spared key
 
 	sawExpired atomic.Bool // whether a key was left out because it has expired
 }
@@ -63,11 +65,16 @@ func (e Engine) newKeyWriter(bucket string, settings api.Bucket, stats *writeSta
 	}
 }
 
+// clientAt returns a client that reads the bucket as it was at a time, and sees all writes.
+func (w *keyWriter) clientAt(at time.Time) *client.Client {
+	return w.client.With(client.Options{R: weakestLevelSeeingAllWrites(w.settings), Sloppy: new(false), At: at})
+}
+
 // pendingKeys holds the keys of one writeMissing call that are not finished yet.
 type pendingKeys map[api.Key]*pendingKey
 
 type pendingKey struct {
-	versions     []api.Value // the versions that the key should have, newest first
+	versions     []api.Value // the versions that the key should have, newest first; none deletes it
 	maybeWritten bool        // a write of this run has ended with an unknown outcome
 
 	// These are used without overwrite. All attempts have the context of the first read, because that of
@@ -86,7 +93,7 @@ func (w *keyWriter) writeMissing(ctx context.Context, objects []api.Object) erro
 		}
 		versions := unexpiredVersions(object.Values, w.now())
 		switch {
-		case len(versions) > 0:
+		case len(versions) > 0, w.reverts:
 			pending[object.Key] = &pendingKey{versions: versions}
 		case len(object.Values) > 0:
 			w.stats.expired.Add(1)
@@ -129,7 +136,7 @@ func (w *keyWriter) syncPendingKeys(ctx context.Context, pending pendingKeys) er
 	var writes []api.Operation
 	largestReplaced := 1 // bytes
 	var temporaryErr error
-	for current, err := range w.reader.getAll(ctx, w.client, w.bucket, keys) {
+	for current, err := range w.readCurrent(ctx, keys) {
 		var write *api.Operation
 		if err == nil {
 			write, err = w.planWrite(ctx, pending, current)
@@ -182,37 +189,51 @@ func (w *keyWriter) planWrite(ctx context.Context, pending pendingKeys, current 
 	}
 	switch {
 	case upToDate && wanted.maybeWritten: // the write with the unknown outcome was applied
+		w.stats.addVersions(lastChange(current), len(current.Values))
 		w.markWritten(pending, current.Key)
 	case upToDate:
 		delete(pending, current.Key)
 		w.stats.unchanged.Add(1)
-	case isSpared:
+	case isSpared, w.reverts && !w.overwrite && wanted.rejected:
 		delete(pending, current.Key)
 		w.stats.spared.Add(1)
-	case !w.overwrite && (len(current.Values) > 0 || wanted.rejected):
+		w.report(w.onSpared, current.Key)
+	case !w.overwrite && !w.reverts && (len(current.Values) > 0 || wanted.rejected):
 		delete(pending, current.Key)
 		w.stats.skipped.Add(1)
 	case len(wanted.versions) > 1 && !keepsSiblings:
 		w.markFailed(pending, current.Key, fmt.Errorf("it has %d versions, and this bucket stores only one per key: use a bucket with resolve=siblings; from there, an export with %s and an import bring one version here", len(wanted.versions), w.terms.NewestSibling))
 	case w.dryRun:
 		w.markWritten(pending, current.Key)
-		if w.onDryRun != nil { // the shared reader lets only one writer get here at a time
-			w.onDryRun(w.keyName(current.Key))
-		}
+		w.report(w.onDryRun, current.Key)
 	default:
 		return new(w.newWrite(wanted, current)), nil
 	}
 	return nil, nil
 }
 
+// report passes a key as BUCKET/KEY to a callback, which may be nil. Calls do not overlap.
+func (w *keyWriter) report(callback func(name string), key api.Key) {
+	if callback == nil {
+		return
+	}
+	w.stats.reporting.Lock()
+	defer w.stats.reporting.Unlock()
+	callback(w.bucket + "/" + humanize.Quote(string(key)))
+}
+
 // newWrite returns the operation that gives a key the wanted versions.
 func (w *keyWriter) newWrite(wanted *pendingKey, current *api.Object) api.Operation {
-	write := api.Operation{Key: current.Key, Restore: wanted.versions, Context: current.Context, IgnoreReadOnly: w.ignoreReadOnly}
+	write := api.Operation{Key: current.Key, Delete: len(wanted.versions) == 0, Context: current.Context, IgnoreReadOnly: w.ignoreReadOnly}
+	if !write.Delete {
+		write.Restore = wanted.versions
+	}
 	switch {
 	case !w.overwrite:
 		wanted.firstContext = cmp.Or(wanted.firstContext, current.Context)
 		write.Context = wanted.firstContext
-		write.IfMissing = true
+		write.IfMissing = len(current.Values) == 0
+		write.IfUnchanged = !write.IfMissing
 		write.SavedAt = w.savedAt
 	case len(current.Values) == 0:
 		write.Context = client.NoContext
@@ -249,7 +270,8 @@ func (w *keyWriter) sendBatch(ctx context.Context, pending pendingKeys, writes [
 		var problem *client.Error
 		switch {
 		case err == nil:
-			w.detectClockBehind(write.Restore[0], results[i])
+			w.detectClockBehind(write.Restore, results[i])
+			w.stats.addVersions(results[i].Modified, len(write.Restore))
 			w.markWritten(pending, write.Key)
 		case !errors.As(err, &problem), isFatal(err):
 			return err
@@ -272,16 +294,20 @@ func (w *keyWriter) sendBatch(ctx context.Context, pending pendingKeys, writes [
 
 // detectClockBehind checks the new revision of a linearizable key. Revisions normally come from the
 // clock. One that is exactly the saved revision plus one shows that the clock is behind it.
-func (w *keyWriter) detectClockBehind(saved api.Value, result api.Result) {
+func (w *keyWriter) detectClockBehind(saved []api.Value, result api.Result) {
 	written := api.Value{Version: result.Version}
-	if saved.Revision() != 0 && written.Revision() == saved.Revision()+1 {
+	if len(saved) > 0 && saved[0].Revision() != 0 && written.Revision() == saved[0].Revision()+1 {
 		w.stats.clockBehind.Store(true)
 	}
 }
 
 // markWritten counts a key as written, and removes it from pending.
 func (w *keyWriter) markWritten(pending pendingKeys, key api.Key) {
-	w.stats.written.Add(1)
+	if len(pending[key].versions) == 0 {
+		w.stats.deleted.Add(1)
+	} else {
+		w.stats.written.Add(1)
+	}
 	w.stats.bytes.Add(int64(dataSize(pending[key].versions)))
 	delete(pending, key)
 }

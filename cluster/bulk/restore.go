@@ -315,7 +315,7 @@ func (r *Restore) worstFailure(ctx context.Context) error {
 		err := fmt.Errorf("%s could not be restored", humanize.Plural(len(r.skippedBuckets), "bucket"))
 		return withAdvice(err, fmt.Sprintf("if a client's write has recreated a dropped bucket, stop its clients, export the keys that you need, drop it, and restore again; otherwise restore under a new name with %s and %s, or accept the current settings with %s", terms.Bucket, terms.As, terms.KeepSettings))
 	case r.stats.sawUndated.Load():
-		return withAdvice(keysErr, fmt.Sprintf("deletes can be dated only for about a minute; to bring back all keys deleted since the backup, restore with %s %s, but with neither the times nor %s; to bring back only some, add %s and %s", terms.SelectBackup, r.backup.Name(), terms.Overwrite, terms.Bucket, terms.Key))
+		return withAdvice(keysErr, fmt.Sprintf("without keep_history, deletes can be dated only for about a minute; to bring back all keys deleted since the backup, restore with %s %s, but with neither the times nor %s; to bring back only some, add %s and %s", terms.SelectBackup, r.backup.Name(), terms.Overwrite, terms.Bucket, terms.Key))
 	case keysErr != nil:
 		return keysErr
 	case len(r.keys.missing()) > 0:

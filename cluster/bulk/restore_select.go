@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -13,7 +14,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/internal/humanize"
 )
 
@@ -52,20 +52,25 @@ func (o *RestoreOptions) Changed(terms Terms) (Interval, error) {
 	if now.IsZero() {
 		now = time.Now()
 	}
-	since, err := ParseTime(o.ChangedSince, now)
+	return parseInterval(o.ChangedSince, o.ChangedUntil, now, terms.ChangedSince, terms.ChangedUntil)
+}
+
+// parseInterval parses the values of two options, which have the given names.
+func parseInterval(sinceText, untilText string, now time.Time, sinceName, untilName string) (Interval, error) {
+	since, err := ParseTime(sinceText, now)
 	if err != nil {
-		return Interval{}, invalid(fmt.Errorf("%s %w", terms.ChangedSince, err))
+		return Interval{}, invalid(fmt.Errorf("%s %w", sinceName, err))
 	}
-	until, err := ParseTime(o.ChangedUntil, now)
+	until, err := ParseTime(untilText, now)
 	if err != nil {
-		return Interval{}, invalid(fmt.Errorf("%s %w", terms.ChangedUntil, err))
+		return Interval{}, invalid(fmt.Errorf("%s %w", untilName, err))
 	}
 	changed := Interval{since.Since, until.Until}
 	switch {
 	case changed.Since.After(now):
-		return Interval{}, invalid(fmt.Errorf("%s is in the future: check its time zone", terms.ChangedSince))
+		return Interval{}, invalid(fmt.Errorf("%s is in the future: check its time zone", sinceName))
 	case !changed.contains(changed.Since):
-		return Interval{}, invalid(fmt.Errorf("%s is before %s", terms.ChangedUntil, terms.ChangedSince))
+		return Interval{}, invalid(fmt.Errorf("%s is before %s", untilName, sinceName))
 	}
 	return changed, nil
 }
@@ -112,44 +117,72 @@ func (s *keySelection) missing() (names []string) {
 // the mistake that is being undone.
 var errUndated = errors.New("it was deleted at an unknown time")
 
-// isSpared reports whether the last change of a key is outside w.changed. It may fail with errUndated.
-func (w *keyWriter) isSpared(ctx context.Context, current *api.Object) (bool, error) {
-	if w.changed == (Interval{}) {
-		return false, nil
+// lastChange returns the time of a key's last write or delete, or zero if that has been garbage collected.
+func lastChange(object *api.Object) time.Time {
+	if len(object.Values) > 0 && object.Modified.IsZero() {
+		return object.Values[0].Modified
 	}
-	if len(current.Values) > 0 {
-		newest := slices.MaxFunc(current.Values, func(a, b api.Value) int { return a.Modified.Compare(b.Modified) })
-		return !w.changed.contains(newest.Modified), nil
-	}
-	if w.changed.contains(w.savedAt) && w.changed.contains(w.now()) {
-		return false, nil
-	}
-
-	deletedAt, err := w.readDeletionTime(ctx, current)
-	if err == nil && deletedAt.IsZero() {
-		return false, errUndated
-	}
-	return !w.changed.contains(deletedAt), err
+	return object.Modified
 }
 
-// readDeletionTime returns the time of a key's newest tombstone, or zero if it has been garbage collected.
-func (w *keyWriter) readDeletionTime(ctx context.Context, current *api.Object) (deletedAt time.Time, err error) {
-	if current.Context == client.NoContext {
-		return time.Time{}, nil
-	}
-	explanation, err := admin.Explain(ctx, w.client, w.bucket, string(current.Key))
-	if err != nil {
-		return time.Time{}, err
-	}
-	for _, replica := range explanation.Replicas {
-		if replica.DeletedAt.After(deletedAt) {
-			deletedAt = replica.DeletedAt
+// readCurrent reads keys. Where isSpared needs the time of a delete that was garbage collected, it asks the history.
+func (w *keyWriter) readCurrent(ctx context.Context, keys []string) iter.Seq2[*api.Object, error] {
+	return func(yield func(*api.Object, error) bool) {
+		canDate := w.changed != (Interval{}) && w.settings.KeepHistory != ""
+		undated := map[string]*api.Object{}
+		for current, err := range w.reader.getAll(ctx, w.client, w.bucket, keys) {
+			if canDate && err == nil && lastChange(current).IsZero() {
+				undated[string(current.Key)] = current
+			} else if !yield(current, err) {
+				return
+			}
+		}
+
+		at := w.now()
+		if w.settings.Consistency == api.Linearizable {
+			at = at.Add(-5 * time.Second) // a later time could make the read wait, and such tombstones last for minutes
+		}
+		for past, err := range w.clientAt(at).GetAll(ctx, w.bucket, slices.Collect(maps.Keys(undated))) {
+			current := undated[string(past.Key)]
+			current.Modified = past.Modified
+			if client.IsOutsideHistory(err) {
+				err = nil // the key stays undated
+			}
+			if !yield(current, err) {
+				return
+			}
 		}
 	}
-	return deletedAt, nil
 }
 
-func (w *keyWriter) keyName(key api.Key) string { return w.bucket + "/" + humanize.Quote(string(key)) }
+// isSpared reports whether the last change of a key is outside w.changed. It may fail with errUndated.
+func (w *keyWriter) isSpared(ctx context.Context, current *api.Object) (bool, error) {
+	changedAt := lastChange(current)
+	switch {
+	case w.changed == (Interval{}):
+		return false, nil
+	case changedAt.IsZero() && w.changed.contains(w.savedAt) && w.changed.contains(w.now()):
+		return false, nil
+	case changedAt.IsZero():
+		return false, errUndated
+	case w.changed.contains(changedAt):
+		return false, nil
+	}
+
+	// In these buckets, the nodes delete what has expired. That must not protect a value that was given too short a TTL.
+	deletesExpired := w.settings.Consistency == api.Linearizable || w.settings.Resolve == "merge"
+	if !deletesExpired || len(current.Values) > 0 || w.settings.KeepHistory == "" {
+		return true, nil
+	}
+	history, err := w.clientAt(time.Time{}).HistoryPage(ctx, w.bucket, string(current.Key), 2, "")
+	if err != nil || len(history.Versions) < 2 {
+		return true, err
+	}
+	last := history.Versions[0]
+	previous := history.Versions[1]
+	hasOnlyExpired := last.Deleted && !previous.ExpiredAt.IsZero() && !previous.ExpiredAt.After(last.Modified)
+	return !hasOnlyExpired || !w.changed.contains(previous.Modified), nil
+}
 
 // unselectedKeys describes the keys that the user may have expected. Errors and warnings must not name them,
 // because a job shows those to users who may not read keys.

@@ -39,6 +39,10 @@ type Terms struct {
 	NoExpiry     string
 	KeepSettings string
 
+	// Options of undos.
+	Since string
+	Until string
+
 	// Options of exports and imports.
 	LocalReads    string
 	Salvage       string
@@ -77,6 +81,8 @@ var APITerms = Terms{
 	Key:           `"keys"`,
 	ChangedSince:  `"changed_since"`,
 	ChangedUntil:  `"changed_until"`,
+	Since:         `"since"`,
+	Until:         `"until"`,
 	Overwrite:     `"overwrite"`,
 	NoExpiry:      `"no_expiry":true`,
 	KeepSettings:  `"keep_settings"`,

@@ -13,10 +13,11 @@ import (
 // MaxListedFailures is how many failed keys the result of a restore or copy describes.
 const MaxListedFailures = 20
 
-// WriteCounts counts the keys of a restore or copy.
+// WriteCounts counts the keys of a restore, copy or undo.
 type WriteCounts struct {
 	Written   int64 // keys that were written, or would be in a dry run
 	Bytes     int64 // size of their values
+	Deleted   int64 // keys that an undo has deleted, or would
 	Unchanged int64 // keys that already had the wanted versions
 	Skipped   int64 // keys that had different values or were deleted meanwhile, and were not to be overwritten
 	Spared    int64 // keys that changed outside the selected times
@@ -26,13 +27,14 @@ type WriteCounts struct {
 
 // Processed returns how many keys are finished.
 func (c WriteCounts) Processed() int64 {
-	return c.Written + c.Unchanged + c.Skipped + c.Spared + c.Expired + c.Failed
+	return c.Written + c.Deleted + c.Unchanged + c.Skipped + c.Spared + c.Expired + c.Failed
 }
 
 // writeStats collects WriteCounts. Several keyWriters may share it.
 type writeStats struct {
 	written   atomic.Int64
 	bytes     atomic.Int64
+	deleted   atomic.Int64
 	unchanged atomic.Int64
 	skipped   atomic.Int64
 	spared    atomic.Int64
@@ -45,6 +47,9 @@ type writeStats struct {
 	mu       sync.Mutex // guards the following fields
 	failed   int64      // keys that could not be written
 	failures []error    // the errors of the first MaxListedFailures of them
+	span     Interval   // of the timestamps of the written versions; zero if there are none
+
+	reporting sync.Mutex // held during the callbacks of a keyWriter
 
 	warnedAt atomic.Pointer[time.Time] // the last warning about backpressure; nil = none
 }
@@ -66,12 +71,26 @@ func (st *writeStats) addFailure(err error) {
 	}
 }
 
+// addVersions extends span by the versions of one write, which have consecutive timestamps.
+func (st *writeStats) addVersions(newest time.Time, count int) {
+	oldest := newest.Add(-time.Duration(max(count, 1) - 1))
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.span.Since.IsZero() || oldest.Before(st.span.Since) {
+		st.span.Since = oldest
+	}
+	if newest.After(st.span.Until) {
+		st.span.Until = newest
+	}
+}
+
 func (st *writeStats) counts() WriteCounts {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return WriteCounts{
 		Written:   st.written.Load(),
 		Bytes:     st.bytes.Load(),
+		Deleted:   st.deleted.Load(),
 		Unchanged: st.unchanged.Load(),
 		Skipped:   st.skipped.Load(),
 		Spared:    st.spared.Load(),

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cluster/lineage"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/rpc"
@@ -40,7 +41,7 @@ const (
 // Settings holds a node's --backup-* settings.
 type Settings struct {
 	Location     string           // for messages
-	Store        store.Store      // nil if the node has no location; it then runs no jobs
+	Store        store.Store      // nil if the node has no location; it then runs only undos
 	Interval     time.Duration    // of scheduled backups; not positive if there are none
 	Offset       time.Duration    // of the schedule from midnight UTC; see ParseOffset
 	Consistent   bool             // for scheduled backups, as in api.BackupRequest
@@ -199,7 +200,7 @@ func (m *Manager) startScheduled(ctx context.Context) error {
 
 // isAbandoned reports whether this node should take over the job of another manager.
 func (m *Manager) isAbandoned(job *record) bool {
-	if m.location == nil {
+	if m.location == nil && job.Kind != api.JobUndo {
 		// This node can only end the job, so the nodes that can continue it go first.
 		return time.Since(m.leaseSeen) >= 2*takeoverDelay
 	}
@@ -246,6 +247,10 @@ func (m *Manager) interrupt(s *state, job *record) {
 	}
 	if job.Kind == api.JobRestore && !job.RestoreRequest.DryRun {
 		job.Error += fmt.Sprintf("; the restore is incomplete: repeat POST /v1/backups/%s/restore with the same body", job.Backup)
+	}
+	if job.Kind == api.JobUndo && !job.UndoRequest.DryRun {
+		options := job.undoOptions()
+		job.Error += "; the undo is incomplete: " + options.AdviceToContinue(bulk.APITerms)
 	}
 	s.end(job, final, m.now())
 }

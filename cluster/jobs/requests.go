@@ -113,6 +113,31 @@ func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, op
 	return m.start(ctx, job)
 }
 
+// StartUndo starts an undo on this node. It needs no location.
+func (m *Manager) StartUndo(ctx context.Context, caller Caller, bucket string, options api.UndoRequest) (api.Job, error) {
+	if err := m.checkCanRun(); err != nil {
+		return api.Job{}, err
+	}
+	job := m.newRecord(api.JobUndo, caller)
+	job.Bucket = bucket
+	job.UndoRequest = options
+
+	// Whatever can be checked now is refused without a job.
+	engine := bulk.Engine{Client: m.config.Client(), Terms: bulk.APITerms, Now: m.config.Now}
+	_, err := engine.NewUndo(ctx, job.undoOptions())
+	if errors.As(err, new(*bulk.Error)) {
+		refused := request.Reject(api.CodeInvalidArgument, "%s", describe(err))
+		if errors.Is(err, bulk.ErrOutsideHistory) {
+			refused.Reason = api.ReasonOutsideHistory
+		}
+		return api.Job{}, refused
+	}
+	if err != nil {
+		return api.Job{}, request.Reject(api.CodeQuorumUnavailable, "cannot read the settings of bucket %s: %v", bucket, err)
+	}
+	return m.start(ctx, job)
+}
+
 // StartDeletion starts to delete the backup with an ID on this node. force allows that in the location of
 // another cluster.
 func (m *Manager) StartDeletion(ctx context.Context, caller Caller, id string, force bool) (api.Job, error) {

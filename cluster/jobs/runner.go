@@ -42,9 +42,11 @@ type runner struct {
 type result struct {
 	backup       *backup.Backup // the backup that was completed, or nil
 	pruned       backup.PruneResult
-	failures     []string
+	failures     []error
 	createdUsers []string
 	wouldRestore []string
+	sparedKeys   []string
+	reversal     api.UndoRequest
 	err          error
 }
 
@@ -71,6 +73,8 @@ func (m *Manager) run(ctx context.Context, job *record) error {
 	return r.finish(ctx, func(s *state, job *record) {
 		job.CreatedUsers = abridgeTo(maxNames, outcome.createdUsers)
 		job.WouldRestore = outcome.wouldRestore
+		job.SparedKeys = outcome.sparedKeys
+		job.Reversal = outcome.reversal
 		switch {
 		case !wasStopped:
 			r.recordResult(s, job, outcome)
@@ -173,7 +177,11 @@ func (r *runner) recordResult(s *state, job *record, outcome result) {
 	}
 	job.Progress.Pruned = outcome.pruned.Backups
 	job.Progress.FreedBytes = outcome.pruned.Bytes
-	job.Failures = abridge(outcome.failures)
+	var failures []string
+	for _, failure := range outcome.failures {
+		failures = append(failures, failure.Error())
+	}
+	job.Failures = abridge(failures)
 	final := api.JobSucceeded
 	if outcome.err != nil {
 		final = api.JobFailed
@@ -221,6 +229,28 @@ func describe(err error) string {
 		text += "; " + humanize.Abbreviate(advice, maxMessageBytes)
 	}
 	return text
+}
+
+// nameList collects the names of keys for a record.
+type nameList struct {
+	first   []string
+	omitted int
+}
+
+func (l *nameList) add(name string) {
+	if len(l.first) == maxNames {
+		l.omitted++
+		return
+	}
+	l.first = append(l.first, humanize.Abbreviate(name, maxMessageBytes))
+}
+
+// abridged is like abridgeTo for all names that were added.
+func (l *nameList) abridged() []string {
+	if l.omitted == 0 {
+		return l.first
+	}
+	return append(l.first, fmt.Sprintf("and %d more", l.omitted))
 }
 
 // abridge returns a copy of messages that is small enough for a record.

@@ -49,7 +49,13 @@ func (r *record) hasSameKey(other *record) bool {
 
 func (r *record) hasSameRequest(other *record) bool {
 	hasSameTarget := r.Kind == other.Kind && r.RequestedID == other.RequestedID && r.ForceDeletion == other.ForceDeletion
-	return hasSameTarget && r.BackupRequest == other.BackupRequest && reflect.DeepEqual(r.RestoreRequest, other.RestoreRequest)
+	hasSameUndo := r.Bucket == other.Bucket && reflect.DeepEqual(r.UndoRequest, other.UndoRequest)
+	return hasSameTarget && hasSameUndo && r.BackupRequest == other.BackupRequest && reflect.DeepEqual(r.RestoreRequest, other.RestoreRequest)
+}
+
+// undoOptions returns the options of an undo. Started is rounded down, so they include the rest of its millisecond.
+func (r *record) undoOptions() bulk.UndoOptions {
+	return bulk.UndoOptions{UndoRequest: r.UndoRequest, Bucket: r.Bucket, Requested: r.Started.Add(time.Millisecond)}
 }
 
 // lease names the runner of a job. No two leases are equal.
@@ -106,7 +112,11 @@ func (s *state) find(id string) (*record, error) {
 // add makes a job the active one, and forgets the oldest if there are too many.
 func (s *state) add(job *record) error {
 	if active := s.active(); active != nil {
-		return request.Reject(api.CodeConflict, "a %s is already running: wait for it with GET /v1/jobs/%s?wait=1m, or cancel it with DELETE", active.Kind, active.ID)
+		name := "a " + string(active.Kind)
+		if active.Kind == api.JobUndo {
+			name = "an undo"
+		}
+		return request.Reject(api.CodeConflict, "%s is already running: wait for it with GET /v1/jobs/%s?wait=1m, or cancel it with DELETE", name, active.ID)
 	}
 	s.Jobs = slices.Insert(s.Jobs, 0, job)
 	lastBackup := s.lastBackup() // health reports its failure until another backup has ended

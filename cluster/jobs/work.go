@@ -21,6 +21,8 @@ func (r *runner) work(ctx context.Context) result {
 	switch r.job.Kind {
 	case api.JobRestore:
 		return r.restore(ctx, engine)
+	case api.JobUndo:
+		return r.undo(ctx, engine)
 	case api.JobDeletion:
 		return r.deleteBackup(ctx, engine)
 	}
@@ -93,27 +95,14 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 	if requested := r.manager.requested.Load(); requested != nil && requested.ID == r.job.ID {
 		options.RestoreRequest = requested.RestoreRequest
 	}
-	var wouldRestore []string
-	options.OnDryRun = func(name string) {
-		if len(wouldRestore) < maxNames {
-			wouldRestore = append(wouldRestore, humanize.Abbreviate(name, maxMessageBytes))
-		}
-	}
+	var wouldRestore nameList
+	options.OnDryRun = wouldRestore.add
 	operation, chosen, err := r.manager.prepareRestore(ctx, engine, r.job.Backup, options)
 	if err != nil {
 		return result{err: err}
 	}
 	r.trackProgress(func() api.JobProgress {
-		keys := operation.Progress()
-		progress := api.JobProgress{
-			Keys:      keys.Processed(),
-			Restored:  keys.Written,
-			Skipped:   keys.Skipped,
-			Unchanged: keys.Unchanged,
-			Spared:    keys.Spared,
-			Expired:   keys.Expired,
-			Failed:    keys.Failed,
-		}
+		progress := progressOf(operation.Progress())
 		if options.Bucket == "" {
 			progress.TotalKeys = chosen.Keys
 		}
@@ -127,14 +116,34 @@ func (r *runner) restore(ctx context.Context, engine bulk.Engine) result {
 	for _, name := range done.CreatedUsers {
 		r.manager.config.Logger.Info("job has restored a user", "job", r.job.ID, "user", name, "dry_run", options.DryRun)
 	}
-	if more := done.Keys.Written - maxNames; more > 0 && options.DryRun {
-		wouldRestore = append(wouldRestore, fmt.Sprintf("and %d more", more))
+	return result{createdUsers: done.CreatedUsers, wouldRestore: wouldRestore.abridged(), failures: done.Failures, err: err}
+}
+
+func (r *runner) undo(ctx context.Context, engine bulk.Engine) result {
+	var wouldRestore, spared nameList
+	options := r.job.undoOptions()
+	options.OnDryRun = wouldRestore.add
+	options.OnSpared = spared.add
+	operation, err := engine.NewUndo(ctx, options)
+	if err != nil {
+		return result{err: err}
 	}
-	outcome := result{createdUsers: done.CreatedUsers, wouldRestore: wouldRestore, err: err}
-	for _, failure := range done.Failures {
-		outcome.failures = append(outcome.failures, failure.Error())
+	r.trackProgress(func() api.JobProgress { return progressOf(operation.Progress()) })
+	done, err := operation.Run(ctx)
+	return result{wouldRestore: wouldRestore.abridged(), sparedKeys: spared.abridged(), reversal: done.Reversal, failures: done.Failures, err: err}
+}
+
+func progressOf(keys bulk.WriteCounts) api.JobProgress {
+	return api.JobProgress{
+		Keys:      keys.Processed(),
+		Restored:  keys.Written,
+		Deleted:   keys.Deleted,
+		Skipped:   keys.Skipped,
+		Unchanged: keys.Unchanged,
+		Spared:    keys.Spared,
+		Expired:   keys.Expired,
+		Failed:    keys.Failed,
 	}
-	return outcome
 }
 
 // prepareRestore finds the backup with an ID, and checks that it can be restored with the options.

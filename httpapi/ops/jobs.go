@@ -21,11 +21,12 @@ const (
 	maxRestoreKeys    = 16 << 10 // as JSON
 )
 
-// Jobs runs backups and restores; see jobs.Manager.
+// Jobs runs backups, restores and undos; see jobs.Manager.
 type Jobs interface {
 	Backups(ctx context.Context) (api.Backups, error)
 	StartBackup(ctx context.Context, caller jobs.Caller, options api.BackupRequest) (api.Job, error)
 	StartRestore(ctx context.Context, caller jobs.Caller, id string, options api.RestoreRequest) (api.Job, error)
+	StartUndo(ctx context.Context, caller jobs.Caller, bucket string, options api.UndoRequest) (api.Job, error)
 	StartDeletion(ctx context.Context, caller jobs.Caller, id string, force bool) (api.Job, error)
 	KeepBackup(ctx context.Context, id string, until time.Time, force bool) error
 	Jobs(ctx context.Context) ([]api.Job, error)
@@ -75,7 +76,7 @@ func ParseJobQuery(c *call.Call) JobQuery {
 	return JobQuery{wait: wait}
 }
 
-// ParseStartJobQuery parses the parameters of Service.StartBackup and Service.StartRestore.
+// ParseStartJobQuery parses the parameters of the requests that start a job.
 func ParseStartJobQuery(c *call.Call) JobQuery {
 	c.ParseTimeout()
 	c.AcceptsIdempotencyKey = true
@@ -121,16 +122,43 @@ func (s *Service) StartRestore(c *call.Call, query JobQuery) error {
 			return err
 		}
 	}
-	if len(options.Prefix) > maxRestorePrefix {
-		return problem.Invalid("prefix: use at most %d bytes", maxRestorePrefix)
-	}
-	if keys, err := json.Marshal(options.Keys); err != nil || len(keys) > maxRestoreKeys {
-		return problem.Invalid("keys: send at most %d bytes of JSON in each restore", maxRestoreKeys)
+	if err := checkSelectionSize(options.Prefix, options.Keys); err != nil {
+		return err
 	}
 	c.LogDetails.DryRun = options.DryRun
 	return s.startJob(c, query, func(ctx context.Context, caller jobs.Caller) (api.Job, error) {
 		return s.config.Node.Jobs().StartRestore(ctx, caller, IDFromPath(c.Request), options)
 	})
+}
+
+// StartUndo starts an undo job.
+func (s *Service) StartUndo(c *call.Call, query JobQuery) error {
+	const usage = `send the times of the changes to undo, such as {"since":"20m","until":"10m"}`
+	c.Bucket = decodedPathValue(c.Request, "bucket")
+	if err := call.CheckBucketName(c.Bucket); err != nil {
+		return err
+	}
+	var options api.UndoRequest
+	if err := readOptionalJSON(c, &options, usage); err != nil {
+		return err
+	}
+	if err := checkSelectionSize(options.Prefix, options.Keys); err != nil {
+		return err
+	}
+	c.LogDetails.DryRun = options.DryRun
+	return s.startJob(c, query, func(ctx context.Context, caller jobs.Caller) (api.Job, error) {
+		return s.config.Node.Jobs().StartUndo(ctx, caller, c.Bucket, options)
+	})
+}
+
+func checkSelectionSize(prefix string, keys []api.Key) error {
+	if len(prefix) > maxRestorePrefix {
+		return problem.Invalid("prefix: use at most %d bytes", maxRestorePrefix)
+	}
+	if encoded, err := json.Marshal(keys); err != nil || len(encoded) > maxRestoreKeys {
+		return problem.Invalid("keys: send at most %d bytes of JSON in each job", maxRestoreKeys)
+	}
+	return nil
 }
 
 // DeleteBackupQuery holds the parameters of Service.DeleteBackup.
@@ -300,11 +328,18 @@ func hideAdminFields(job *api.Job) {
 	job.Failures = nil
 	job.CreatedUsers = nil
 	job.WouldRestore = nil
-	if job.RestoreRequest.Keys != nil {
-		job.RestoreRequest.Keys = []api.Key{"(hidden)"}
+	job.SparedKeys = nil
+	hideSelection(&job.RestoreRequest.Prefix, &job.RestoreRequest.Keys)
+	hideSelection(&job.UndoRequest.Prefix, &job.UndoRequest.Keys)
+	hideSelection(&job.Reversal.Prefix, &job.Reversal.Keys)
+}
+
+func hideSelection(prefix *string, keys *[]api.Key) {
+	if *keys != nil {
+		*keys = []api.Key{"(hidden)"}
 	}
-	if job.RestoreRequest.Prefix != "" {
-		job.RestoreRequest.Prefix = "(hidden)"
+	if *prefix != "" {
+		*prefix = "(hidden)"
 	}
 }
 

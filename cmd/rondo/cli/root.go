@@ -84,6 +84,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 			commands: []*cobra.Command{
 				transfer.NewBackupCommand(s),
 				transfer.NewRestoreCommand(s),
+				transfer.NewUndoCommand(s),
 				transfer.NewJobCommand(s),
 				transfer.NewImportCommand(s),
 				transfer.NewExportCommand(s),

@@ -40,6 +40,8 @@ var commandTerms = bulk.Terms{
 	Key:           "--key",
 	ChangedSince:  "--changed-since",
 	ChangedUntil:  "--changed-until",
+	Since:         "--since",
+	Until:         "--until",
 	Overwrite:     "--overwrite",
 	NoExpiry:      "--no-expiry",
 	KeepSettings:  "--keep-settings",

@@ -18,8 +18,8 @@ import (
 
 const jobPollInterval = 250 * time.Millisecond
 
-const jobHelp = `List the recent jobs, newest first: backups, restores, and the deletions that
-"rondo backup delete" starts.
+const jobHelp = `List the recent jobs, newest first: backups, restores, undos, and the deletions
+that "rondo backup delete" starts.
 
 A job runs on one of the nodes, and uses the location in their --backup-to
 setting. It continues if the command that has started it is interrupted. In
@@ -158,6 +158,9 @@ func followJob(ctx context.Context, s *shell.Session, c *client.Client, started 
 	for _, name := range job.WouldRestore {
 		names.WriteString("would restore " + name + "\n")
 	}
+	for _, name := range job.SparedKeys {
+		names.WriteString("spared " + name + "\n")
+	}
 	if err := s.PrintResult(job, names.String()+describeJob(job)+"\n"+describeCreatedUsers(job.CreatedUsers, job.RestoreRequest)); err != nil {
 		return err
 	}
@@ -199,11 +202,12 @@ func describeJob(job *api.Job) string {
 
 	text += shell.Plural(job.Progress.Keys, "key")
 	switch {
-	case job.RestoreRequest.DryRun:
+	case job.RestoreRequest.DryRun, job.UndoRequest.DryRun:
 		text += ", would restore " + shell.FormatCount(job.Progress.Restored)
-	case job.Kind == api.JobRestore:
+	case job.Kind == api.JobRestore, job.Kind == api.JobUndo:
 		text += ", restored " + shell.FormatCount(job.Progress.Restored)
 	}
+	text += describeCount(job.Progress.Deleted, "with no earlier value")
 	text += describeCount(job.Progress.Unchanged, "already present")
 	text += describeCount(job.Progress.Skipped, "with different values")
 	text += describeCount(job.Progress.Spared, "changed at other times")

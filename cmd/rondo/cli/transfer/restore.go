@@ -44,8 +44,9 @@ stops the command.
 
 To undo a mistake, select keys with --key, or by the time of their last change
 with --changed-since and --changed-until, and add --overwrite. Try --dry-run
-first. To undo deletes, omit the times: a deleted key whose tombstone is gone
-cannot be dated, so it is listed instead of restored, and the exit code is 1.
+first. In a bucket with keep_history, prefer "rondo undo". In others, omit the
+times to undo deletes: a deleted key whose tombstone is gone cannot be dated, so
+it is listed instead of restored, and the exit code is 1.
 
 Buckets that are new, empty, or were dropped since the backup get its settings.
 Settings that were changed since are only reported. A bucket whose immutable
