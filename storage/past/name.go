@@ -47,9 +47,6 @@ const idLen = 1 + 4*8
 // keyEnd follows the escaped key in a name. It sorts before all bytes of a longer key.
 const keyEnd = "\x00\x01"
 
-// MaxNameLen returns the greatest length of a name for a key of the given length.
-func MaxNameLen(keyLen int) int { return 2*keyLen + len(keyEnd) + idLen }
-
 // Append appends the encoding of the ID, with which the name of its entry ends.
 func (id ID) Append(dst []byte) []byte {
 	dst = append(dst, byte(id.Kind))

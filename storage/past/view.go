@@ -74,13 +74,20 @@ type Item struct {
 	State    []byte // an encoded object, or nil
 }
 
+// The timestamps of a reply's siblings. A quorum read drops a sibling that another replica lacks, unless it is later
+// than that replica's stable timestamp, which is 0 for a view.
+const (
+	recordedItem = 1
+	restoredItem = 2
+)
+
 // NewReply returns the object with which a replica answers. Merging such objects gives the union of their items.
 func NewReply(items []Item) (reply vclock.Object) {
 	for _, item := range items {
 		header := item.Append(nil)
-		sibling := vclock.Sibling{Metadata: header, Value: item.State}
+		sibling := vclock.Sibling{Time: recordedItem, Metadata: header, Value: item.State}
 		if item.Restored {
-			sibling.Time = 1
+			sibling.Time = restoredItem
 		}
 		sibling.Dot = vclock.Dot{Actor: vclock.Actor(ring.LeafHash(ring.Digest(header)+sibling.Time, ring.Digest(item.State))), Counter: 1}
 		if !reply.Clock.Contains(sibling.Dot) {
@@ -99,7 +106,7 @@ func itemsOf(reply vclock.Object) ([]Item, error) {
 		if len(sibling.Metadata) != idLen {
 			return nil, vclock.ErrCorrupt
 		}
-		items[i] = Item{ID: ParseID(sibling.Metadata), Restored: sibling.Time != 0, State: sibling.Value}
+		items[i] = Item{ID: ParseID(sibling.Metadata), Restored: sibling.Time == restoredItem, State: sibling.Value}
 	}
 	slices.SortStableFunc(items, func(a, b Item) int { return cmp.Compare(b.Time, a.Time) })
 	return items, nil
