@@ -25,7 +25,9 @@ func LastChanged(object vclock.Object) vclock.Object {
 func MayDescendFrom(object, earlier vclock.Object) bool {
 	change := LastChange(earlier)
 	included, certain := IncludesChange(object, change)
-	return included || !certain || change == ChangeMark{}
+	// Revisions grow, so a change under a forgotten ballot can be included only if it precedes all known ones.
+	mayBeForgotten := !certain && change.revision < Horizon(object)
+	return included || mayBeForgotten || change == ChangeMark{}
 }
 
 // Horizon returns the revision of a register's oldest known change if IncludesChange is uncertain about earlier
