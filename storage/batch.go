@@ -191,7 +191,14 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 func (o *Objects) lockOnePerStripe(writes []*Write) (locked, postponed []*Write) {
 	var selected [stripeCount]bool
 	locked = make([]*Write, 0, len(writes))
+	histories := o.histories()
+	// A history entry needs a stripe of its key's partition, so the batch must leave most of those free.
+	maxWithHistory := max(1, min(o.groups.leavesPerGroup, stripeCount)/4)
 	for _, write := range writes {
+		if len(locked) >= maxWithHistory && histories[write.Key.Bucket].Keep != 0 {
+			postponed = append(postponed, write)
+			continue
+		}
 		write.Err = o.trees.regroupIfChanged(write.Key.Bucket)
 		if write.Err != nil {
 			continue
