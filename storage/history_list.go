@@ -120,7 +120,7 @@ func (v *partitionView) listedState(name string) (vclock.State, error) {
 	if slices.ContainsFunc(ids, func(id past.ID) bool { return isInInterval(id.Time) || isInInterval(id.Until) }) {
 		return vclock.Live, err
 	}
-	return vclock.Deleted, err
+	return vclock.Absent, err // a scan would doubt that a register is vclock.Deleted
 }
 
 // nextKeys returns the first viewChunk names that have a value or entries. It looks for the values first, because a
