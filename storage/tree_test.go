@@ -86,7 +86,9 @@ func inconsistent(s *Store) string {
 				backlog[c] = min(backlog[c]+1, maxTombstoneCount)
 			}
 		}
-		live += liveCount(o.State())
+		if !ring.IsHistoryBucket(key.Bucket) {
+			live += liveCount(o.State())
+		}
 		for _, x := range s.indexes.indexesOfBucket(key.Bucket) {
 			if !x.complete.Load() {
 				bad = "an index is never completed"
