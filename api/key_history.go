@@ -30,3 +30,13 @@ type PastVersion struct {
 // ReasonOutsideHistory is the Reason of an invalid_argument problem if a bucket keeps no history, or none for
 // the requested time.
 const ReasonOutsideHistory = "outside_history"
+
+// HistoryRestore is the body of POST /v1/cluster/backup/history, with which a restore begins and completes a history.
+//
+// It is internal to Rondo, and may change in any release.
+type HistoryRestore struct {
+	Bucket string `json:"bucket"`
+	ID     uint64 `json:"id"` // of the saved history; not 0
+	// Since is zero to begin. Otherwise it is the time from which the history is now complete.
+	Since time.Time `json:"since,omitzero"`
+}

@@ -42,7 +42,11 @@ func (x *serverCall) checkPermission() error {
 	if x.route.permission == public || x.IsAdmin() {
 		return nil
 	}
-	switch x.route.permission {
+	permission := x.route.permission
+	if permission == readPrefix && call.HistorySource(x.Request.URL) != "" {
+		permission = readAll // as for a backup, because entries include values that have expired
+	}
+	switch permission {
 	case readKey, writeKey, readPrefix, writePrefix, useBucket, writeBucket:
 		return x.checkKeyPermission()
 	case useKeys:

@@ -446,6 +446,8 @@ func (s registry) Resolve(bucket string) (string, request.Bucket) {
 }
 
 // Histories is empty, because the tests of history need real nodes.
+func (registry) RestoreHistory(context.Context, string, uint64, uint64) error { return nil }
+
 func (registry) Histories() map[string]ring.History { return nil }
 
 func (s registry) All() map[string]request.Bucket {

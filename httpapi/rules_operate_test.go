@@ -38,6 +38,7 @@ func testMethods(c *client) {
 		{"/v1/cluster/ring/limit", "PUT"},
 		{"/v1/cluster/backup", "PUT"},
 		{"/v1/cluster/backup/secret", "POST"},
+		{"/v1/cluster/backup/history", "POST"},
 		{"/v1/cluster/lineage", "GET, HEAD, POST"},
 		{"/v1/backups/2026-12-24T02:00:00Z", "PATCH, DELETE"},
 		{"/v1/cluster/read-only", "GET, HEAD, PUT, DELETE"},

@@ -78,6 +78,9 @@ type goldenFacts struct {
 	HasLargeValue    bool   // large/k has goldenLargeValue, and is in no backup
 	ResumeToken      string // of the bucket b, from before a key has expired
 
+	// Past has the value of past/k at each time, as apiResponse.value returns it.
+	Past map[string]string
+
 	dir string // of the release
 }
 
@@ -186,6 +189,7 @@ func checkGoldenDirectories(a *apiTest, facts *goldenFacts) {
 	}
 
 	a.wantGoldenContents("n4")
+	a.wantGoldenPast("n4", facts)
 	a.wantGoldenUser(facts.Password)
 	a.wantGoldenUser(facts.OldPassword)
 	a.wantAdminOverTLS(facts)
@@ -349,6 +353,17 @@ func (a *apiTest) wantGoldenContents(node string) {
 	a.wantFields(a.onTableOK(node, "DescribeTimeToLive", ""), `{"TimeToLiveDescription":{"TimeToLiveStatus":"ENABLED","AttributeName":"until"}}`)
 }
 
+func (a *apiTest) wantGoldenPast(node string, facts *goldenFacts) {
+	if facts.Past == nil {
+		return
+	}
+	for at, want := range facts.Past {
+		a.wantValue(node, "kv/past/k?at="+at, want)
+	}
+	assert.Equal(a.t, []string{"deleted", "1"}, a.timeline(node, "past/deleted", ""))
+	assert.Empty(a.t, a.timeline(node, "past/erased", ""))
+}
+
 func (a *apiTest) wantGoldenUser(password string) {
 	a.t.Helper()
 	login := []string{"Authorization", "Bearer " + password}
@@ -457,6 +472,7 @@ func (a *apiTest) wantGoldenRestore(facts *goldenFacts, source ...string) {
 	a.rondo(shell.ExitOK, "restored 1 user", append(restore, source...)...)
 	a.do("wait 2s") // for the indexes
 	a.wantGoldenContents("n1")
+	a.wantGoldenPast("n1", facts)
 	a.wantGoldenUser(facts.Password)
 
 	a.rondo(shell.ExitOK, "restored", append([]string{"restore", "--at", facts.FirstBackup, "--bucket", "plain", "--as", "first"}, source...)...)

@@ -74,6 +74,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 		a.want("reconnected", "within a minute")
 	}
 	w.writeLateKeys()
+	w.writePast()
 	a.want("digests", "within a minute")
 	a.do("drain n4", "wait 10s")
 	w.writeKeysWithoutN4()
@@ -183,6 +184,21 @@ func (w *goldenWriter) writeLateKeys() {
 	w.put("registers/released", "1")
 	w.ok("n1", http.MethodDelete, "kv/registers/released", "")
 	w.put("people/eve", `{"address":{"city":"Paris"},"age":8}`)
+}
+
+// writePast leaves a history with the longest window.
+func (w *goldenWriter) writePast() {
+	w.createBucket("past", `{"keep_history":"87600h"}`)
+	w.facts.Past = map[string]string{markTime(): "404 key_not_found"}
+	for _, value := range []string{"1", "2", "3"} {
+		w.put("past/k", value)
+		w.facts.Past[markTime()] = value
+	}
+	w.put("past/deleted", "1")
+	w.put("past/erased", "1")
+	w.do("wait 1s")
+	w.ok("n1", http.MethodDelete, "kv/past/deleted", "")
+	w.ok("n1", http.MethodDelete, "kv/past/erased?erase=true", "")
 }
 
 // writeKeysWithoutN4 leaves hints for n4, and leaves it with the keys of a dropped bucket.

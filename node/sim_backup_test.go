@@ -78,7 +78,8 @@ func (b *backupTest) valuesOf(location *simLocation, result bulk.BackupResult) m
 		}
 	}
 	if !slices.ContainsFunc(result.Backup.Ranges, func(r backup.Range) bool { return r.Redo }) {
-		require.Len(b.t, values, int(result.Backup.Keys))
+		keys := slices.DeleteFunc(slices.Collect(maps.Keys(values)), ring.IsHistoryBucket)
+		require.Len(b.t, keys, int(result.Backup.Keys))
 	}
 	return values
 }

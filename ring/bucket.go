@@ -32,6 +32,8 @@ type History struct {
 	Bucket string        // the ID of its history bucket
 	Keep   time.Duration // how long a state is kept once it is replaced
 	Since  uint64        // see bucket.HistoryState
+
+	Restoring uint64 // likewise
 }
 
 // WindowStart returns the earliest time for which the history is complete, in nanoseconds since 1970.

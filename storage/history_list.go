@@ -117,7 +117,10 @@ func (v *partitionView) listedState(name string) (vclock.State, error) {
 	}
 	ids, err := v.findEntries(name, past.Created, 1)
 	isInInterval := func(time uint64) bool { return time >= v.ChangedSince && time <= v.At }
-	if slices.ContainsFunc(ids, func(id past.ID) bool { return isInInterval(id.Time) || isInInterval(id.Until) }) {
+	isChange := func(id past.ID) bool { // no client's write has ended a final state
+		return isInInterval(id.Time) || id.Kind != past.Final && isInInterval(id.Until)
+	}
+	if slices.ContainsFunc(ids, isChange) {
 		return vclock.Live, err
 	}
 	return vclock.Absent, err // a scan would doubt that a register is vclock.Deleted

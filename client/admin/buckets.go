@@ -53,6 +53,13 @@ func ResetBucket(ctx context.Context, c *client.Client, bucket string) error {
 	return c.Do(ctx, request, nil)
 }
 
+// RestoreHistory begins or completes the restore of a bucket's history.
+func RestoreHistory(ctx context.Context, c *client.Client, step api.HistoryRestore) error {
+	request := client.Request{Method: http.MethodPost, Path: "/v1/cluster/backup/history", Timed: true}
+	_, err := do[api.BucketSettings](ctx, c, request, step)
+	return err
+}
+
 // ListPage returns one page of a bucket's keys. T is api.Key, or api.Object if the query has
 // values=true.
 func ListPage[T any](ctx context.Context, c *client.Client, bucket string, query url.Values) (*api.Page[T], error) {

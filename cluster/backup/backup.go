@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/ring"
 )
 
 // The layout of a store.
@@ -24,10 +25,10 @@ const (
 	manifestTimeFormat = "2006-01-02T15-04-05Z"
 
 	// manifestFormat is the current version of the manifest. Later versions are treated as unreadable.
-	manifestFormat = 4
+	manifestFormat = 5
 
 	// bareManifestFormat has no envelope, and so no checksum. Format 2 has no sidecars and no removed lines,
-	// and format 3 no redo ranges.
+	// format 3 no redo ranges, and format 4 no histories.
 	bareManifestFormat = 1
 )
 
@@ -49,12 +50,16 @@ type Backup struct {
 	Ended time.Time `json:"ended"`
 
 	Keys    int64                 `json:"keys"`
-	Bytes   int64                 `json:"bytes"`   // uncompressed size of the lines of all keys
+	Bytes   int64                 `json:"bytes"`   // uncompressed size of the lines of all keys and history entries
 	Buckets map[string]api.Bucket `json:"buckets"` // settings, by name
 	Ranges  []Range               `json:"ranges"`
 
 	// Generations is as in api.Buckets. It is nil before format 4.
 	Generations map[string]uint64 `json:"generations,omitzero"`
+
+	// Histories has the buckets whose history was saved. Its entries are the keys of another bucket, whose name has
+	// ring.HistoryBucketPrefix. They have ranges of their own, and Keys does not count them.
+	Histories map[string]History `json:"histories,omitempty"`
 
 	// Dropped names the buckets that were dropped before all their keys were read. Ranges may hold and
 	// count some of those keys, which readers skip.
@@ -87,6 +92,12 @@ type Backup struct {
 
 	// MaySplitTransactions is set if Consistent is not, and the cluster uses transactions.
 	MaySplitTransactions bool `json:"may_split_transactions,omitempty"`
+}
+
+// History describes the saved history of a bucket, as api.BucketHistory did once all entries had been read.
+type History struct {
+	Since      time.Time `json:"since"`
+	Generation uint64    `json:"generation"`
 }
 
 // Range is a run of consecutive keys, which may span several buckets.
@@ -141,6 +152,9 @@ func (f File) path() string {
 
 // spansBucket reports whether the range may contain keys of a bucket.
 func (r *Range) spansBucket(name string) bool { return r.FirstBucket <= name && name <= r.LastBucket }
+
+// HoldsHistory reports whether the lines of the range are history entries.
+func (r *Range) HoldsHistory() bool { return ring.IsHistoryBucket(r.FirstBucket) }
 
 // files returns the base file of a range, and its delta if it has one.
 func (r *Range) files() []File {

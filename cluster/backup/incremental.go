@@ -297,11 +297,15 @@ func (inc *increment) addPending(lines map[int][]oldLine, changes *Changes) erro
 // countInherited counts the lines that will not be added again.
 func (w *Writer) countInherited() {
 	for _, r := range w.increment.ranges {
-		w.backup.InheritedKeys += r.Keys
+		if !r.HoldsHistory() {
+			w.backup.InheritedKeys += r.Keys
+		}
 		w.Bytes.Add(r.Bytes)
 	}
-	for entry := range w.increment.pending {
-		w.backup.InheritedKeys--
+	for entry, position := range w.increment.pending {
+		if !w.increment.ranges[position.keyRange].HoldsHistory() {
+			w.backup.InheritedKeys--
+		}
 		w.Bytes.Add(-entry.lineSize())
 	}
 	w.Keys.Add(w.backup.InheritedKeys)

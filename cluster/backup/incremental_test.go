@@ -211,7 +211,7 @@ func TestPublicKeyDoesNotOpenMetadata(t *testing.T) {
 		attacker, err := ParseRecipients([]string{keys.recipients.text})
 		require.NoError(t, err)
 		manifest := string(s.files[b.path()])
-		guess := appendLine(nil, "b0", "pin", []api.Value{{Data: []byte("1234"), ContentType: "text/plain"}})
+		guess := new(Backup).appendLine(nil, "b0", "pin", []api.Value{{Data: []byte("1234"), ContentType: "text/plain"}})
 		require.Contains(t, manifest, hex.EncodeToString(keys.recipients.saltedHash(guess)), "the guess must be right")
 		assert.NotContains(t, manifest, hex.EncodeToString(attacker.saltedHash(guess)))
 

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -54,14 +55,24 @@ func (lines lineSet) deltaTo(target lineSet) lineSet {
 const valuesField = `,"values":`
 
 // appendLine appends the line of a key: {"bucket":…,"key":…,"values":[…]} and a newline.
-func appendLine(line []byte, bucket, key string, versions []api.Value) []byte {
+func (b *Backup) appendLine(line []byte, bucket, key string, versions []api.Value) []byte {
 	line = append(line, `{"bucket":`...)
 	line = api.AppendString(line, bucket)
 	line = append(line, `,"key":`...)
 	line = api.AppendKey(line, key)
 	line = append(line, valuesField...)
-	line = api.AppendVersions(line, versions)
+	appendFields := api.AppendSavedVersion
+	if _, hasHistory := b.Histories[bucket]; hasHistory {
+		appendFields = appendDatedVersion
+	}
+	line = api.AppendVersionsWith(line, versions, appendFields)
 	return append(line, "}\n"...)
+}
+
+// appendDatedVersion also saves when a version was written, because no entry of the history has the current state.
+func appendDatedVersion(dst []byte, v api.Value) []byte {
+	dst = v.Modified.UTC().AppendFormat(append(dst, `"modified":"`...), time.RFC3339Nano)
+	return api.AppendSavedVersion(append(dst, `",`...), v)
 }
 
 // lineKeyPrefix returns the part of a line before its values, which identifies the bucket and key.

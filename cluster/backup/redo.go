@@ -23,7 +23,7 @@ func (w *Writer) AddRedo(ctx context.Context, bucket, key string, versions []api
 	if w.redo == nil {
 		w.redo = &redoBuffer{Range: Range{Redo: true, FirstBucket: bucket}, lines: lineSet{}}
 	}
-	line := appendLine(nil, bucket, key, versions)
+	line := w.backup.appendLine(nil, bucket, key, versions)
 	r := w.redo
 	r.lines[lineKeyPrefix(line)] = line
 	r.FirstBucket = min(r.FirstBucket, bucket)

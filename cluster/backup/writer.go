@@ -19,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/ring"
 )
 
 const (
@@ -39,6 +40,9 @@ const (
 	// maxBaseAge replaces it for a backup that reads all keys, so that the next ones can be incremental for
 	// a while.
 	maxBaseAge = maxReuseAge / 2
+
+	// lastKeysHash stands for the hash of a last key in Range.Bounds, where the keys end and the histories begin.
+	lastKeysHash = 1
 )
 
 // Writer writes one backup, and reuses the unchanged files of the previous one. Its methods must be
@@ -239,6 +243,18 @@ func (w *Writer) BeginBucket(name string, settings api.Bucket) {
 	w.backup.Buckets[name] = settings
 }
 
+// SetHistories sets Backup.Histories. Call it before the first key is added. Later calls must add no bucket.
+func (w *Writer) SetHistories(histories map[string]History) { w.backup.Histories = histories }
+
+// BeginHistory is BeginBucket for the bucket with the entries of a history. Those follow the keys of all others.
+func (w *Writer) BeginHistory(ctx context.Context, bucket string) error {
+	w.bucket = bucket
+	if len(w.lines) == 0 || ring.IsHistoryBucket(w.firstBucket) {
+		return nil
+	}
+	return w.endAndUploadRange(ctx, lastKeysHash)
+}
+
 // OmitBucket leaves out a bucket. keys and bytes are what it has added to Keys and Bytes. Its
 // lines stay in their ranges, so the backup must use neither Inherit nor SetDigests.
 func (w *Writer) OmitBucket(name string, keys, bytes int64) {
@@ -270,8 +286,10 @@ func (w *Writer) AddInSubsector(ctx context.Context, key string, versions []api.
 }
 
 func (w *Writer) encodeAndCount(key string, versions []api.Value) (line []byte) {
-	line = appendLine(nil, w.bucket, key, versions)
-	w.Keys.Add(1)
+	line = w.backup.appendLine(nil, w.bucket, key, versions)
+	if !ring.IsHistoryBucket(w.bucket) {
+		w.Keys.Add(1)
+	}
 	w.Bytes.Add(int64(len(line)))
 	return line
 }

@@ -70,7 +70,7 @@ func (e Engine) adoptSettings(ctx context.Context, existing *api.Buckets, a adop
 	return wanted, nil
 }
 
-// withDefaultsFrom returns target with the TTL, type and indexes of source, unless it has others. Replication
+// withDefaultsFrom returns target with the TTL, type, retention and indexes of source, unless it has others. Replication
 // and consistency levels are left alone, because they must suit each other and the cluster.
 func withDefaultsFrom(target, source api.Bucket) api.Bucket {
 	defaults := api.DefaultBucket
@@ -87,6 +87,9 @@ func withDefaultsFrom(target, source api.Bucket) api.Bucket {
 	}
 	target.Group = cmp.Or(target.Group, source.Group)
 	target.KeepChanges = cmp.Or(target.KeepChanges, source.KeepChanges)
+	if !target.Sloppy { // the two exclude each other
+		target.KeepHistory = cmp.Or(target.KeepHistory, source.KeepHistory)
+	}
 	target.Index = slices.Clone(target.Index)
 	for _, index := range fields.QuoteAll(source.Index) {
 		if !slices.Contains(target.Index, index) {

@@ -150,6 +150,9 @@ func (b *Backup) writeAllBuckets(ctx context.Context, listing *api.Buckets) erro
 	if err := b.writeBuckets(ctx, plan, others); err != nil {
 		return err
 	}
+	if err := b.writeHistories(ctx, plan); err != nil {
+		return err
+	}
 	if err := b.recordDigests(ctx, plan); err != nil {
 		return err
 	}
@@ -241,9 +244,6 @@ func (b *Backup) writeBucket(ctx context.Context, retries retrier, plan *readPla
 	}
 	hasKeys := false // in the current listing
 	addPage := func(page *api.Page[api.Object]) error {
-		if len(page.MissingPartitions) > 0 {
-			return fmt.Errorf("%w: %s", errMissingPartitions, describeMissingPartitions(page.MissingPartitions))
-		}
 		// Later pages need no check, because a cursor is not valid after a drop.
 		if !hasKeys && len(page.Keys) > 0 {
 			if err := b.checkNotRecreated(ctx, retries, name, settings); err != nil {

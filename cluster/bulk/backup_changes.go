@@ -3,6 +3,7 @@ package bulk
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/url"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/backup"
+	"github.com/rondodb/rondo/ring"
 )
 
 const (
@@ -58,6 +60,8 @@ type readPlan struct {
 	listed  map[string]api.Bucket // without the excluded ones
 	before  *clusterDigests       // from before the first key was read; nil if there are none
 
+	histories map[string]backup.History // those to be saved
+
 	// Of the inherited buckets, only the changes are read. It is empty if all keys are read.
 	inherited map[string]api.Bucket
 	changes   backup.Changes
@@ -80,6 +84,9 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets) (*readPlan
 	}
 	plan := &readPlan{listing: listing, listed: includedBuckets(listing.All()), sizes: map[string]bucketSize{}}
 	if b.options.MayMissWrites() {
+		if len(historiesToSave(listing)) > 0 {
+			b.engine.warnf("the history of buckets is left out, because it could be incomplete")
+		}
 		b.writer.SetFullReason("changes cannot be tracked with salvage or a weaker consistency level")
 		return plan, nil
 	}
@@ -87,6 +94,8 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets) (*readPlan
 		b.writer.SetFullReason("the cluster has no buckets to read")
 		return plan, nil
 	}
+	plan.histories = historiesToSave(listing)
+	b.writer.SetHistories(plan.histories)
 	plan.before = b.readDigests(ctx, plan.listed)
 	switch {
 	case plan.before == nil:
@@ -101,11 +110,17 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets) (*readPlan
 	case !plan.hasAllBuckets(includedBuckets(b.previous.Buckets)):
 		b.writer.SetFullReason("a bucket of the previous backup is gone, or was recreated or excluded")
 		return plan, nil
+	case !maps.EqualFunc(plan.histories, b.previous.Histories, isSameHistory):
+		b.writer.SetFullReason("the history of a bucket has started or ended")
+		return plan, nil
 	}
 
 	changes, err := b.writer.Inherit(ctx, &plan.before.Digests, b.subsectorReader(ctx, plan.listed))
 	if changes != nil {
 		plan.inherited = includedBuckets(b.previous.Buckets)
+		for name := range plan.histories {
+			plan.inherited[ring.HistoryBucketPrefix+name] = api.Bucket{}
+		}
 		plan.changes = *changes
 	}
 	return plan, err
@@ -206,7 +221,7 @@ func (p *readPlan) listings(bucket string) (listings []url.Values) {
 	}
 	_, isInherited := p.inherited[bucket]
 	fullListings := (len(p.changes.Sectors) + len(p.changes.Subsectors)) / api.MaxListedSectors
-	isSmall := p.listing.Estimates[bucket].Keys < int64(fullListings*keysPerListing)
+	isSmall := !ring.IsHistoryBucket(bucket) && p.listing.Estimates[bucket].Keys < int64(fullListings*keysPerListing)
 	if !isInherited || isSmall {
 		return []url.Values{{"sectors": {"all"}}}
 	}
@@ -227,6 +242,9 @@ func (p *readPlan) inherits(bucket string, subsector api.Subsector) bool {
 
 // addKeys adds the keys of a page to the writer, except for those that it has inherited.
 func (b *Backup) addKeys(ctx context.Context, plan *readPlan, bucket string, page *api.Page[api.Object]) error {
+	if len(page.MissingPartitions) > 0 {
+		return fmt.Errorf("%w: %s", errMissingPartitions, describeMissingPartitions(page.MissingPartitions))
+	}
 	if plan.before != nil {
 		if page.Subsectors == nil && len(plan.changes.Subsectors) == 0 { // nodes of protocol 12 report only sectors
 			for _, sector := range page.Sectors {

@@ -34,6 +34,8 @@
 //	checkpoint.go       where an import resumes
 //	backup_users.go     backs up users
 //	backup_redo.go      completes the transactions that run during a backup
+//	backup_history.go   saves the histories of buckets
+//	restore_history.go  restores them
 //	users.go            restores users
 //	restore_limits.go   which keys only an admin can restore
 //	restore_select.go   selects the keys of a narrow restore

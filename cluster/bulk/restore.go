@@ -95,6 +95,9 @@ type Restore struct {
 	usersErr       error   // why no user could be restored
 	skippedBuckets []error // why each of them was skipped
 
+	histories       []*historyRestore // those that are reserved for this restore
+	failedHistories []error
+
 	mu           sync.Mutex // guards damagedFiles while ranges are being restored
 	damagedFiles []damagedFile
 }
@@ -206,7 +209,7 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 		Keys:         r.Progress(),
 		Users:        r.users,
 		CreatedUsers: r.createdUsers,
-		Failures:     slices.Concat(r.failedUsers, fileErrors, r.skippedBuckets, r.stats.failures),
+		Failures:     slices.Concat(r.failedUsers, fileErrors, r.skippedBuckets, r.failedHistories, r.stats.failures),
 		Finished:     err == nil,
 	}
 	if err != nil {
@@ -220,7 +223,7 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 	return result, cmp.Or(err, r.usersErr)
 }
 
-// restoreAll creates the users last. An application that keeps retrying gets in as soon as its user
+// restoreAll creates the users after the keys. An application that keeps retrying gets in as soon as its user
 // exists. It would find keys missing, and its first write would fix a bucket's default settings.
 func (r *Restore) restoreAll(ctx context.Context) error {
 	users, err := r.selectUsers(ctx)
@@ -229,10 +232,15 @@ func (r *Restore) restoreAll(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	if err := r.restoreBuckets(ctx); err != nil || users == nil {
+	if err := r.restoreBuckets(ctx); err != nil {
 		return err
 	}
-	return r.restoreUsers(ctx, users)
+	if users != nil {
+		if err := r.restoreUsers(ctx, users); err != nil {
+			return err
+		}
+	}
+	return r.restoreHistories(ctx) // applications need not wait for them
 }
 
 // restoreBuckets sets up all buckets, and then writes their keys.
@@ -242,9 +250,8 @@ func (r *Restore) restoreBuckets(ctx context.Context) error {
 		return err
 	}
 	defer r.warnOfExpiredKeys(writers)
-	return backup.ForEachParallel(ctx, RestoreConcurrency, r.reader.RangesOfBucket(r.options.Bucket), func(keyRange *backup.Range) error {
-		return r.restoreRange(ctx, keyRange, writers)
-	})
+	ranges := slices.DeleteFunc(r.reader.RangesOfBucket(r.options.Bucket), (*backup.Range).HoldsHistory)
+	return r.readRanges(ctx, ranges, func(objects []api.Object) error { return r.restoreObjects(ctx, objects, writers) })
 }
 
 // warnOfExpiredKeys names the buckets last, because a job truncates a long warning.
@@ -258,20 +265,22 @@ func (r *Restore) warnOfExpiredKeys(writers map[string]*keyWriter) {
 	r.engine.warnf("skipped %s with expired values; %s with %s restores them, but the restored values will never expire, so do not use it for locks or sessions; this affects %s", humanize.Plural(r.Progress().Expired, "key"), terms.NoExpiry, terms.Bucket, describeBuckets(buckets))
 }
 
-// restoreRange writes the selected keys of one range. If a file of the range is damaged, it records
-// that and returns nil, so that the other ranges are still restored.
-func (r *Restore) restoreRange(ctx context.Context, keyRange *backup.Range, writers map[string]*keyWriter) error {
-	err := r.reader.ForEachBatch(ctx, keyRange, func(objects []api.Object) error {
-		return r.restoreObjects(ctx, objects, writers)
-	})
-	var fileErr *backup.FileError
-	if errors.As(err, &fileErr) {
+// readRanges calls process concurrently for the keys of the ranges. If a file is damaged, it records that and
+// goes on, so that the other ranges are still restored.
+func (r *Restore) readRanges(ctx context.Context, ranges []*backup.Range, process func([]api.Object) error) error {
+	return backup.ForEachParallel(ctx, RestoreConcurrency, ranges, func(keyRange *backup.Range) error {
+		err := r.reader.ForEachBatch(ctx, keyRange, process)
+		fileErr, isFileErr := errors.AsType[*backup.FileError](err)
+		if !isFileErr {
+			return err
+		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.damagedFiles = append(r.damagedFiles, damagedFile{fileErr, r.bucketsOf(keyRange)})
+		if !slices.ContainsFunc(r.damagedFiles, func(known damagedFile) bool { return known.File == fileErr.File }) {
+			r.damagedFiles = append(r.damagedFiles, damagedFile{fileErr, r.bucketsOf(keyRange)})
+		}
 		return nil
-	}
-	return err
+	})
 }
 
 // restoreObjects writes those of the objects that are selected.
@@ -318,6 +327,8 @@ func (r *Restore) worstFailure(ctx context.Context) error {
 		return withAdvice(keysErr, fmt.Sprintf("without keep_history, deletes can be dated only for about a minute; to bring back all keys deleted since the backup, restore with %s %s, but with neither the times nor %s; to bring back only some, add %s and %s", terms.SelectBackup, r.backup.Name(), terms.Overwrite, terms.Bucket, terms.Key))
 	case keysErr != nil:
 		return keysErr
+	case len(r.failedHistories) > 0:
+		return fmt.Errorf("the history of %s could not be restored", humanize.Plural(len(r.failedHistories), "bucket"))
 	case len(r.keys.missing()) > 0:
 		err := fmt.Errorf("the backup of %s lacks %s", r.backup.Name(), humanize.Plural(len(r.keys.missing()), "requested key"))
 		return notFound(err, "check the spelling, or choose another backup with "+terms.SelectBackup)
@@ -356,6 +367,9 @@ func (r *Restore) prepareBuckets(ctx context.Context) (map[string]*keyWriter, er
 		}
 		if err := r.engine.reportTableTTL(target, r.backup.Buckets[name], settings); err != nil {
 			return nil, err
+		}
+		if err := r.reserveHistory(ctx, existing, name, target, settings); err != nil {
+			return nil, fmt.Errorf("prepare the history of bucket %s: %w", target, err)
 		}
 
 		writer := r.engine.newKeyWriter(target, settings, &r.stats)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/internal/humanize"
+	"github.com/rondodb/rondo/ring"
 )
 
 // damagedFile is a damaged or unreadable file, because of which a restore has skipped a range.
@@ -20,12 +21,15 @@ func (f damagedFile) Error() string {
 	return fmt.Sprintf("%v (affects %s)", f.FileError, humanize.AndList(f.buckets))
 }
 
-// bucketsOf returns the selected buckets that may have keys in a range, in order.
+// bucketsOf returns the selected buckets that may have keys or history in a range, in order.
 func (r *Restore) bucketsOf(keyRange *backup.Range) []string {
 	if r.options.Bucket != "" {
 		return []string{r.options.Bucket}
 	}
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(includedBuckets(r.backup.Buckets))), func(name string) bool {
+		if keyRange.HoldsHistory() {
+			name = ring.HistoryBucketPrefix + name
+		}
 		return name < keyRange.FirstBucket || name > keyRange.LastBucket
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/ring"
 )
 
 // Path prefixes that are followed by a bucket, and possibly by a key.
@@ -42,6 +43,16 @@ func SplitBucketAndKey(u *url.URL, prefix string) (bucket, key string, hasKey bo
 		}
 	}
 	return bucket, key, hasKey, CheckBucketName(bucket)
+}
+
+// HistorySource returns the valid name NAME if the path is /v1/kv/~history.NAME, where backups find the entries of a
+// history. Otherwise it returns "". SplitBucketAndKey refuses that path.
+func HistorySource(u *url.URL) string {
+	name, isHistory := strings.CutPrefix(u.Path, KVPrefix+ring.HistoryBucketPrefix)
+	if !isHistory || CheckBucketName(name) != nil {
+		return ""
+	}
+	return name
 }
 
 // keyParam is the query parameter that names a key in place of the path, where proxies and HTTP

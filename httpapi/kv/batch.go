@@ -67,7 +67,7 @@ type batch struct {
 
 // Batch serves POST of a bucket: many reads and writes, each of which has its own result.
 func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
-	if err := parseBucket(c, call.KVPrefix); err != nil {
+	if err := parseBucketOrHistory(c); err != nil {
 		return err
 	}
 	if err := rejectKeyHeaders(c.Request.Header, `in a batch, each operation has its own condition: send it as "context"`); err != nil {
@@ -255,7 +255,12 @@ func (h *Handlers) parseOperation(c *call.Call, op *api.Operation, element []byt
 	if err != nil {
 		return problem.Invalid("%v", err)
 	}
-	if err := validateKey(c.Key); err != nil {
+	if ring.IsHistoryBucket(c.BucketID) {
+		err = h.checkEntryOperation(c, op)
+	} else {
+		err = validateKey(c.Key)
+	}
+	if err != nil {
 		return err
 	}
 

@@ -21,6 +21,7 @@
 //	get.go, etag.go   GET and HEAD of a key
 //	put.go            PUT, PATCH and DELETE of a key
 //	history.go        the earlier versions of a key, and erasing them
+//	history_entries.go  what backups and restores may do with the entries of a history
 //	batch.go          batches; restore.go has their "restore" operation
 //	txn.go            transactions
 //	list.go           listings and index searches

@@ -88,6 +88,12 @@ func (h *Handlers) resolveBucket(c *call.Call, requested consistencyLevels) erro
 		return problem.Reject(api.CodeNotReady, "bucket %s is being provisioned: retry when this node is ready", c.Bucket)
 	}
 	id, settings := h.config.Buckets.Resolve(c.Bucket)
+	if call.HistorySource(c.Request.URL) != "" {
+		if settings.KeepHistory == 0 {
+			return problem.Invalid("bucket %s keeps no history", c.Bucket)
+		}
+		id, settings = h.config.Buckets.Resolve(ring.HistoryBucketPrefix + c.Bucket)
+	}
 	c.BucketID = id
 	c.Tokens = h.tokenCodec(layout)
 	c.Linearizable = settings.Linearizable

@@ -99,7 +99,10 @@ var infinity = regexp.MustCompile(`(?i)^[-+ ]inf(inity)?$`)
 
 // List serves GET of a bucket: one page of its keys, optionally with their values, or their number.
 func (h *Handlers) List(c *call.Call, query ListQuery) error {
-	if err := parseBucket(c, call.KVPrefix); err != nil {
+	if err := parseBucketOrHistory(c); err != nil {
+		return err
+	}
+	if err := checkEntryListing(c, &query.options); err != nil {
 		return err
 	}
 	if query.sloppy == quorum.Yes {

@@ -12,6 +12,8 @@ import (
 func TestGoldenSamples(t *testing.T) {
 	keeping := request.DefaultBucket
 	keeping.KeepChanges = time.Hour
+	withHistory := request.DefaultBucket
+	withHistory.KeepHistory = time.Hour
 	golden.Check(t,
 		golden.Constant("version", FormatVersion),
 		golden.Wire("settings", entryList{
@@ -20,5 +22,6 @@ func TestGoldenSamples(t *testing.T) {
 			{name: "unused", entry: Entry{Settings: request.DefaultBucket, Unused: true}},
 		}),
 		golden.Wire("change log", entryList{{name: "b", entry: Entry{Settings: keeping, ChangeLogID: 1}}}),
+		golden.Wire("history", entryList{{name: "b", entry: Entry{Settings: withHistory, History: HistoryState{Generation: 1, Since: 2, Restoring: 3}}}}),
 	)
 }

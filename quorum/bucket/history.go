@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/past"
@@ -19,6 +20,9 @@ type HistoryState struct {
 	// Since is the time from which all changes were recorded, and have not been trimmed under an earlier, shorter
 	// KeepHistory. It is in nanoseconds since 1970.
 	Since uint64
+
+	// Restoring identifies the saved history whose entries are being added, or is 0.
+	Restoring uint64
 }
 
 func startsHistory(old, wanted request.Bucket) bool {
@@ -33,7 +37,10 @@ func historyAfter(old, next Entry, version uint64, now time.Time) HistoryState {
 	case old.Settings.KeepHistory == 0 || old.Generations != next.Generations || !old.Settings.HasSameStorageSettings(&next.Settings):
 		return HistoryState{Generation: version, Since: uint64(now.UnixNano())}
 	case next.Settings.KeepHistory > old.Settings.KeepHistory:
+		// This ends a restore, because some of its entries may have been trimmed.
 		return HistoryState{Generation: old.History.Generation, Since: old.history("").WindowStart(now)}
+	case next.History.Generation != 0:
+		return next.History
 	}
 	return old.History
 }
@@ -45,6 +52,8 @@ func (e *Entry) history(name string) ring.History {
 		Bucket: ring.BucketID(ring.HistoryBucketPrefix+name, e.History.Generation),
 		Keep:   e.Settings.KeepHistory,
 		Since:  e.History.Since,
+
+		Restoring: e.History.Restoring,
 	}
 }
 
@@ -59,6 +68,31 @@ func (r *Registry) planStartOfHistory(ctx context.Context, old, wanted Entry) (E
 	wanted.Generations = old.Generations
 	wanted.Unused = old.Unused
 	return wanted, nil
+}
+
+// RestoreHistory reserves the history of a bucket for the restore with an ID, if since is 0. Otherwise it ends that
+// restore, and moves HistoryState.Since back. Both steps can be repeated. Errors are as for Update.
+func (r *Registry) RestoreHistory(ctx context.Context, name string, id, since uint64) error {
+	return r.retryOnConcurrentChange(ctx, name, func() error {
+		return r.updateEntry(ctx, name, func(_ *ring.Layout, entry Entry) (Entry, error) {
+			history := &entry.History
+			switch {
+			case entry.Changing:
+				return entry, errConcurrentChange
+			case entry.Settings.KeepHistory == 0:
+				return entry, request.Reject(api.CodeConflict, "bucket %s keeps no history", name)
+			case since == 0 && history.Restoring == 0:
+				history.Restoring = id
+				history.Since = max(history.Since, uint64(r.config.Now().UnixNano()))
+			case since != 0 && history.Restoring == id:
+				history.Restoring = 0
+				history.Since = min(history.Since, since)
+			case history.Restoring != id && history.Since > since:
+				return entry, request.Reject(api.CodeConflict, "the history of bucket %s is not reserved for this restore: another one has begun, or keep_history has changed", name)
+			}
+			return entry, nil
+		})
+	})
 }
 
 // historyEntry returns the entry of the history bucket for a named bucket, and of its views.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
@@ -31,16 +30,16 @@ func (s *SubsectorSummary) wire(c *wire.Codec) {
 
 // add includes one object. Only a quorum read can tell the values of one that is locked or undecodable, or
 // that this node's clock may show wrongly.
-func (s *SubsectorSummary) add(key ring.Key, encoded []byte, digest uint64, now func() time.Time) {
+func (s *SubsectorSummary) add(key ring.Key, encoded []byte, digest uint64, config *Config) {
 	s.Objects ^= ring.LeafHash(key.Token, digest)
 	stored, decodeErr := vclock.DecodeObject(encoded)
-	visible, renderErr := version.Visible(stored, now)
+	visible, renderErr := version.Visible(stored, config.Now)
 	needsRead := stored.IsLocked() || version.DependsOnClock(stored, visible)
 	switch {
 	case needsRead, decodeErr != nil, renderErr != nil:
 		s.Digest = api.UnknownDigest
 	case s.Digest != api.UnknownDigest:
-		s.Digest ^= version.ValuesDigest(key, visible)
+		s.Digest ^= version.ValuesDigest(key, visible, config.Buckets.Get(key.Bucket))
 	}
 }
 
@@ -58,7 +57,7 @@ func (s *scanner) summarizeSubsectors(ctx context.Context, partitions []int) err
 			if len(subsectors) == 0 || subsectors[len(subsectors)-1].Subsector != subsector {
 				subsectors = append(subsectors, SubsectorSummary{SubsectorDigest: api.SubsectorDigest{Subsector: subsector}})
 			}
-			subsectors[len(subsectors)-1].add(key, encoded, digest, s.replica.config.Now)
+			subsectors[len(subsectors)-1].add(key, encoded, digest, &s.replica.config)
 		}
 		return len(subsectors) < maxSummarySubsectors && ctx.Err() == nil
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -90,8 +91,8 @@ func DependsOnClock(stored, visible vclock.Object) bool {
 
 // ValuesDigest returns a hash of a key and its visible object, or 0 if that has no value. It must
 // cover everything that api.AppendSavedVersion saves. It covers no more, so that a backup keeps the line
-// of a key that was written again with the same value.
-func ValuesDigest(key ring.Key, visible vclock.Object) uint64 {
+// of a key that was written again with the same value. In a bucket with history, lines also have timestamps.
+func ValuesDigest(key ring.Key, visible vclock.Object, settings request.Bucket) uint64 {
 	if visible.CountValues() == 0 {
 		return 0
 	}
@@ -105,6 +106,9 @@ func ValuesDigest(key ring.Key, visible vclock.Object) uint64 {
 	for _, s := range visible.Siblings {
 		if s.Tombstone {
 			continue
+		}
+		if settings.KeepHistory != 0 {
+			buf = binary.BigEndian.AppendUint64(buf, s.Time)
 		}
 		buf = binary.AppendUvarint(buf, s.Expiry)
 		buf = binary.AppendUvarint(buf, uint64(len(s.ContentType)))

@@ -14,10 +14,9 @@ type state struct {
 	isFinal    bool
 	isRestored bool
 
-	// Replicas that have missed writes disagree on when the state was replaced. Both times are
-	// math.MaxUint64 for a replica's current state.
-	firstUntil uint64
-	lastUntil  uint64
+	// Replicas that have missed writes disagree on when the state was replaced. This is the latest of
+	// their times, and math.MaxUint64 for a replica's current state.
+	lastUntil uint64
 }
 
 // reply is the merged answer of a quorum for one key of a view.
@@ -73,7 +72,7 @@ func (r *reply) add(item Item, object vclock.Object) {
 	until := cmp.Or(item.Until, math.MaxUint64)
 	i := slices.IndexFunc(r.states, func(s state) bool { return vclock.CompareNewest(s.Siblings[0], object.Siblings[0]) == 0 })
 	if i < 0 {
-		r.states = append(r.states, state{Object: object, isFinal: item.Kind == Final, isRestored: item.Restored, firstUntil: until, lastUntil: until})
+		r.states = append(r.states, state{Object: object, isFinal: item.Kind == Final, isRestored: item.Restored, lastUntil: until})
 		return
 	}
 	s := &r.states[i]
@@ -82,23 +81,24 @@ func (r *reply) add(item Item, object vclock.Object) {
 	}
 	s.isFinal = s.isFinal || item.Kind == Final
 	s.isRestored = s.isRestored && item.Restored
-	s.firstUntil = min(s.firstUntil, until)
 	s.lastUntil = max(s.lastUntil, until)
 }
 
 // addImpliedDelete completes a history from a backup. That has no tombstones, so if the state that has replaced the
-// newest one is missing, it was a delete, or has expired.
+// newest restored one is missing, it was a delete, or has expired.
 func (r *reply) addImpliedDelete(at uint64) {
-	if len(r.states) == 0 {
+	i := slices.IndexFunc(r.states, func(s state) bool { return s.isRestored })
+	if i < 0 {
 		return
 	}
-	newest := r.states[0]
-	wasReplaced := newest.firstUntil > newest.MaxTime() && newest.firstUntil <= at
-	if !newest.isRestored || newest.isFinal || !wasReplaced {
+	newest := r.states[i]
+	wasReplaced := newest.lastUntil > newest.MaxTime() && newest.lastUntil <= at
+	hasSuccessor := i > 0 && r.states[i-1].MaxTime() <= newest.lastUntil
+	if newest.isFinal || !wasReplaced || hasSuccessor {
 		return
 	}
 	deleted := newest
-	deleted.Object, _ = newest.Put(newest.Siblings[0].Dot.Actor, newest.Clock, vclock.Sibling{Time: newest.firstUntil, Tombstone: true})
+	deleted.Object, _ = newest.Put(newest.Siblings[0].Dot.Actor, newest.Clock, vclock.Sibling{Time: newest.lastUntil, Tombstone: true})
 	deleted.isFinal = true
-	r.states = slices.Insert(r.states, 0, deleted)
+	r.states = slices.Insert(r.states, i, deleted)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/golden"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/past"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -55,6 +56,9 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("metadata log-generation", MetaLogGeneration),
 		golden.Constant("metadata last-logged-expiry", MetaLastLoggedExpiry),
 		golden.Constant("key space changes", SpaceChanges),
+		golden.Constant("key space history", SpaceHistory),
+		golden.Bytes("history key", AppendHistoryKey(nil, 258, "~history.bucket#1", past.Name("name", past.ID{Kind: past.Created, Until: 5}))),
+		golden.Exact("history size", 300, HistorySize(300), ParseHistorySize),
 		golden.Constant("key space sibling expiries", SpaceSiblingExpiries),
 		golden.Constant("metadata sibling-expiries", MetaSiblingExpiries),
 		golden.Bytes("sibling expiry key", SiblingExpiryKey(4, "bucket", "name")),

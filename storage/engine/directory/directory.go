@@ -28,9 +28,9 @@ const (
 	// format 6 the floor of restored versions and the closed timestamp for hints, format 7 index entries
 	// for counters, arrays and sets, format 8 expiry markers, format 9 index entries for missing fields,
 	// combinations of members and oversized keys, format 10 change logs, format 11 padding records,
-	// format 12 buckets whose dw is independent of their w, format 13 large values in parts, and format 14
-	// unawaited locks and their index entries.
-	Format = 14
+	// format 12 buckets whose dw is independent of their w, format 13 large values in parts, format 14
+	// unawaited locks and their index entries, and format 15 history entries, their index and their settings.
+	Format = 15
 
 	// firstFormatWithParts is the first format in which no record holds a large value.
 	firstFormatWithParts = 13
