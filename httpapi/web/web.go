@@ -16,6 +16,8 @@
 //	data.js, buckets.js, levels.js   the Data page, and what its views share
 //	key_table.js, bucket_settings.js the views of a bucket
 //	key_page.js, key_changes.js      the view of a key, with values.js, draft.js and replicas.js
+//	key_history.js, diff.js          a key's timeline, and the difference between two versions
+//	undo_page.js, jobs.js            the form that undoes changes in a bucket, and how jobs are shown
 //	reference.js, openapi.js         the API reference, which is a page of its own and needs no login
 //
 // Each of the others is a page, or a part of one, and is named after it.

@@ -419,7 +419,7 @@ function cancelButton(view, job) {
 function effectOfCancelling(job) {
   if (job.kind === 'deletion') return 'The backup may already be gone. The others are not affected.'
   return changesData(job)
-    ? 'The keys that it has restored so far remain. Repeat the restore to complete it.'
+    ? `The keys that it has restored so far remain. Repeat the ${job.kind} to complete it.`
     : 'The data and the existing backups are not affected.'
 }
 

@@ -36,7 +36,7 @@ import { isAdmin, mayManage } from './session.js'
 import { loading, titleBar } from './widgets.js'
 
 const knownSettings = Object.keys(defaultSettings)
-  .concat('consistency', 'group', 'index', 'backup', 'keep_changes')
+  .concat('consistency', 'group', 'index', 'backup', 'keep_changes', 'keep_history')
 
 const typeDescriptions = {
   siblings: 'Keeps all concurrent writes, for the application to merge.',
@@ -77,6 +77,7 @@ function inputsFor(settings) {
     backup: String(settings.backup ?? true),
     ttl: settings.ttl === '0s' ? '' : settings.ttl,
     keep_changes: settings.keep_changes ?? '',
+    keep_history: settings.keep_history ?? '',
     index: (settings.index ?? []).join('\n'),
   }
 }
@@ -108,7 +109,8 @@ function settingsForInput(view, name) {
     case 'ttl':
       return { ttl: text.trim() || defaultSettings.ttl }
     case 'keep_changes':
-      return { keep_changes: text.trim() || null }
+    case 'keep_history':
+      return { [name]: text.trim() || null }
     case 'index':
       return indexEdits(view)
     default:
@@ -237,6 +239,11 @@ function settingsForm(view, submit) {
           textInput(inputs, 'keep_changes', { placeholder: 'off' }),
           'How long a watch can resume, such as 48h. A preview.',
         ),
+        field(
+          'Keep history',
+          textInput(inputs, 'keep_history', { placeholder: 'off' }),
+          'How long changes can be seen and undone, such as 168h.',
+        ),
       ),
     ),
     otherSettings(view),
@@ -357,6 +364,13 @@ async function checkUnchanged(view) {
   throw new Refusal(`Nothing was changed: the settings were changed since you opened them, to ${text.trim()}. The form now shows them with your edits.`)
 }
 
+/** The seconds in a duration such as 1h30m or 7d. Parts in other units count as 0. */
+function parseSeconds(text) {
+  const units = { s: 1, m: 60, h: 3600, d: 86_400, w: 604_800 }
+  const parts = [...text.matchAll(/([\d.]+)([a-z]+)/g)]
+  return parts.reduce((sum, [, number, unit]) => sum + Number(number) * (units[unit] ?? 0), 0)
+}
+
 /** The effects of the edits that lose data or break queries. */
 function consequences({ inputs, stored }) {
   const original = inputsFor(stored)
@@ -372,6 +386,11 @@ function consequences({ inputs, stored }) {
   }
   if (original.keep_changes && !parseFloat(inputs.keep_changes)) {
     sentences.push('Watches can no longer resume from their saved tokens.')
+  }
+  const historySeconds = parseSeconds(inputs.keep_history)
+  if (historySeconds < parseSeconds(original.keep_history)) {
+    const lost = historySeconds > 0 ? `History older than ${inputs.keep_history}` : 'All history'
+    sentences.push(`${lost} is permanently deleted.`)
   }
   for (const index of indexEdits({ inputs, stored }).drop_index) {
     sentences.push(`The index ${index} is dropped, and queries by it stop working.`)
@@ -432,7 +451,8 @@ function resetAndDropCard(view) {
 function reset(view) {
   return runChange(view, async () => {
     const question = `Reset the settings of ${view.bucket}?`
-    const detail = `This discards the settings ${list(customSettings(view))}. No key is deleted.`
+    const historyWarning = view.stored.keep_history ? ' All history is permanently deleted.' : ''
+    const detail = `This discards the settings ${list(customSettings(view))}. No key is deleted.${historyWarning}`
     if (!(await confirmed({ question, detail, action: 'Reset' }))) return
     await checkUnchanged(view)
     await send('PUT', `/v1/buckets/${view.bucket}`, {})

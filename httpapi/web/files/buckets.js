@@ -4,7 +4,7 @@ import { get } from './api.js'
 import { h } from './dom.js'
 import { compareNames } from './format.js'
 import { bucketHash, formatKey, keyFromText } from './keys.js'
-import { grantedBuckets, onlyBucket, readablePrefixes } from './session.js'
+import { grantedBuckets, isAdmin, onlyBucket, readablePrefixes } from './session.js'
 import { titleBar } from './widgets.js'
 
 /** Mirrors api.DefaultBucket. */
@@ -56,6 +56,7 @@ export function bucketTags(settings) {
   if (settings.group) tags.push(`Grouped by ${formatKey(keyFromText(settings.group))}`)
   if (settings.n !== defaultSettings.n) tags.push(`n=${settings.n}`)
   if (settings.ttl !== defaultSettings.ttl) tags.push(`TTL ${settings.ttl}`)
+  if (settings.keep_history) tags.push(`History ${settings.keep_history}`)
   for (const index of settings.index ?? []) tags.push(`Index ${index}`)
   return h('span', { class: 'tags' }, tags.map((tag) => h('span', { class: 'tag' }, tag)))
 }
@@ -65,7 +66,7 @@ export function bucketsCrumb() {
   return onlyBucket() ? [] : [['Buckets', '#/data']]
 }
 
-/** The title of a bucket, with links to its keys and settings. current is one of these two. */
+/** The title of a bucket, with links to its views. current is the name of one. */
 export function bucketHeader(bucket, settings, current, actions) {
   const tab = (name, href) => h('a', { href, 'aria-current': name === current && 'page' }, name)
   return [
@@ -78,6 +79,7 @@ export function bucketHeader(bucket, settings, current, actions) {
     h('nav', { class: 'tabs', 'aria-label': 'Bucket' },
       readablePrefixes(bucket).length > 0 && tab('Keys', bucketHash(bucket)),
       tab('Settings', `${bucketHash(bucket)}?settings`),
+      settings?.keep_history && isAdmin() && tab('Undo', `${bucketHash(bucket)}?undo`),
     ),
   ]
 }

@@ -5,6 +5,7 @@
 //   #/data/BUCKET?prefix=…     key_table.js
 //   #/data/BUCKET?new          key_page.js
 //   #/data/BUCKET?import       import_page.js
+//   #/data/BUCKET?undo         undo_page.js
 //   #/data/BUCKET/KEY?r=…      key_page.js
 
 import { newBucketPage, settingsPage } from './bucket_settings.js'
@@ -19,8 +20,9 @@ import { bucketHash, isBucketName, keyFromURL, keyTarget } from './keys.js'
 import { levelOf, levelQuery } from './levels.js'
 import { nameTable } from './name_table.js'
 import { viewState } from './router.js'
-import { currentUser, mayManage, mayObserve, onlyBucket, readablePrefixes } from './session.js'
+import { currentUser, isAdmin, mayManage, mayObserve, onlyBucket, readablePrefixes } from './session.js'
 import { state } from './state.js'
+import { undoPage } from './undo_page.js'
 import { headline, loading, titleBar } from './widgets.js'
 
 function parseRoute({ path, query }) {
@@ -52,13 +54,14 @@ export function page(route) {
   if (key) return keyPage(bucket, key, levelOf(query))
   if (query === 'new') return newKeyPage(bucket)
   if (query === 'import') return importPage(bucket)
+  if (query === 'undo' && isAdmin()) return undoPage(bucket)
   return keyTablePage(bucket, query)
 }
 
 export function apiPath(route) {
   const { bucket, key, query } = parseRoute(route)
   if (!bucket) return '/v1/buckets'
-  if (!isBucketName(bucket) || query === 'new' || query === 'import') return null
+  if (!isBucketName(bucket) || ['new', 'import', 'undo'].includes(query)) return null
   if (query === 'settings' || readablePrefixes(bucket).length === 0) return `/v1/buckets/${bucket}`
   if (key) return `/v1/kv/${keyTarget(bucket, key, levelQuery(levelOf(query)))}`
   return listingPath(bucket, query)

@@ -1,4 +1,4 @@
-// How the Backups page presents jobs, which are backups, restores and deletions that the cluster runs.
+// How the console presents jobs, which are backups, restores, deletions and undos that the cluster runs.
 
 import { h } from './dom.js'
 import { bytes, count, dateTime, plural, sentence } from './format.js'
@@ -11,7 +11,8 @@ export function isActive(job) {
 
 /** Whether a job writes to the cluster. */
 export function changesData(job) {
-  return job.kind === 'restore' && !job.restore_request?.dry_run
+  const request = job.restore_request ?? job.undo_request
+  return ['restore', 'undo'].includes(job.kind) && !request?.dry_run
 }
 
 /** What a restore request selects, such as "bucket carts as old-carts". */
@@ -35,6 +36,10 @@ export function jobSummary(job, controls) {
     h('p', {}, progressText(job)),
     job.created_users && h('p', {}, createdUsers(job)),
     job.would_restore && h('pre', { class: 'code', tabindex: 0 }, job.would_restore.join('\n')),
+    job.spared_keys && [
+      h('p', {}, 'Spared, because they were written later:'),
+      h('pre', { class: 'code', tabindex: 0 }, job.spared_keys.join('\n')),
+    ],
     job.error && h('p', { class: tones[job.state] }, sentence(job.error)),
     job.warnings?.map((text) => h('p', { class: 'warn' }, sentence(text))),
     job.failures && h('pre', { class: 'code', tabindex: 0 }, job.failures.join('\n')),
@@ -45,6 +50,9 @@ export function jobSummary(job, controls) {
 function title(job) {
   if (job.kind === 'backup') return job.scheduled ? 'Scheduled backup' : 'Backup'
   if (job.kind === 'deletion') return `Deletion of the backup of ${dateTime(job.backup)}`
+  if (job.kind === 'undo') {
+    return `${changesData(job) ? 'Undo' : 'Dry run for an undo'} in bucket ${job.bucket}`
+  }
   return `${changesData(job) ? 'Restore of' : 'Dry run for'} ${restoreScope(job.restore_request)}`
 }
 
@@ -64,13 +72,16 @@ function backupProgress({ progress }) {
 
 function restoreProgress(job) {
   const { keys, total_keys: total, restored, unchanged, skipped, expired, failed } = job.progress
+  const { deleted, spared } = job.progress
+  const isUndo = job.kind === 'undo'
   const parts = [
     total ? `${count(keys)} of ${plural(total, 'key')} read` : `${plural(keys, 'key')} read`,
     `${count(restored)} ${changesData(job) ? 'restored' : 'would be restored'}`,
   ]
-  if (unchanged) parts.push(`${count(unchanged)} already present`)
+  if (deleted) parts.push(`${count(deleted)} ${changesData(job) ? 'deleted' : 'would be deleted'}`)
+  if (unchanged) parts.push(`${count(unchanged)} ${isUndo ? 'unchanged' : 'already present'}`)
   if (skipped) parts.push(`${count(skipped)} skipped (changed since the backup)`)
-  if (job.progress.spared) parts.push(`${count(job.progress.spared)} changed at other times`)
+  if (spared) parts.push(`${count(spared)} ${isUndo ? 'spared' : 'changed at other times'}`)
   if (expired) parts.push(`${count(expired)} expired`)
   if (failed) parts.push(`${count(failed)} failed`)
   return `${parts.join(', ')}.`

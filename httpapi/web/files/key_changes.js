@@ -1,15 +1,15 @@
-// The changes of one key: save, keep one sibling, and delete.
+// The changes of one key: save, keep one sibling, bring a version back, delete, and erase.
 //
-// None of them replaces a version that the page has not shown. Each reads the key again, and stops
+// Only erasing removes a version that the page has not shown. The others read the key again, and stop
 // if it has changed. The write then carries the context of that read, so a write in between becomes
 // a sibling or fails the condition. Only in a last-writer-wins bucket, and for the same field in a
 // merge bucket, does the later of two such writes win, as it does for any client.
 
-import { get, readJSON, request } from './api.js'
+import { get, readJSON, request, send } from './api.js'
 import { bucketType, typeNames } from './buckets.js'
 import { confirmed } from './confirm.js'
 import { encodeDraft, keepExpiryOf, keepExpiryQuery } from './draft.js'
-import { plural } from './format.js'
+import { dateTime, plural } from './format.js'
 import { finishChange, precheck, Refusal, runChange } from './forms.js'
 import { lastListing } from './key_table.js'
 import { formatKey, keyHash, keyTarget } from './keys.js'
@@ -43,12 +43,38 @@ export function keepSibling(view, version) {
       action: 'Keep it',
     }
     if (!(await confirmed(question))) return
-    const value = {
-      body: version.data,
-      contentType: version.contentType,
-      query: keepExpiryQuery(version.expires),
+    await putVersion(view, version, 'The siblings are resolved.')
+  })
+}
+
+/** Writes a complete version from the history again. Call it within runChange. */
+export async function bringBack(view, version) {
+  const time = dateTime(version.modified)
+  const draftWarning = view.hasUnsavedChanges() ? ' What you have typed is discarded.' : ''
+  const question = {
+    question: `Bring back the value of ${time}?`,
+    detail: `It is written again, with its expiry time. What it replaces stays in the history.${draftWarning}`,
+    action: 'Bring back',
+  }
+  if (await confirmed(question)) await putVersion(view, version, `Brought back the value of ${time}.`)
+}
+
+function putVersion(view, { data, contentType, expires }, successText) {
+  return put(view, { body: data, contentType, query: keepExpiryQuery(expires) }, successText)
+}
+
+export function eraseKey(view) {
+  return runChange(view, async () => {
+    const name = formatKey(view.key)
+    const question = {
+      question: `Erase ${name}?`,
+      detail: 'This permanently deletes the key and all its versions. Existing backups keep them.',
+      action: 'Erase',
+      mustType: 'erase',
     }
-    await put(view, value, 'The siblings are resolved.')
+    if (!(await confirmed(question))) return
+    await send('DELETE', `/v1/kv/${keyTarget(view.bucket, view.key, 'erase=true')}`)
+    finishChange(view, lastListing(view.bucket).hash, `Erased ${name}.`)
   })
 }
 
@@ -59,7 +85,9 @@ export function deleteKey(view) {
     const what = siblingCount > 1 ? `all ${siblingCount} siblings` : 'the value'
     const question = {
       question: `Delete ${name}?`,
-      detail: `This permanently deletes ${what} shown on this page.`,
+      detail: view.settings.keep_history
+        ? `This deletes ${what} shown on this page. The history keeps a copy for ${view.settings.keep_history}.`
+        : `This permanently deletes ${what} shown on this page.`,
       action: 'Delete',
     }
     if (!(await confirmed(question))) return

@@ -1,4 +1,5 @@
-// One key: its value or its siblings, the editor, and its replicas. The same view creates a key.
+// One key: its value or its siblings, the editor, its history and its replicas. The same view
+// creates a key.
 
 import { get, nodeTime } from './api.js'
 import { bucketsCrumb, bucketType } from './buckets.js'
@@ -20,6 +21,7 @@ import {
 } from './forms.js'
 import { combine, pretty } from './json.js'
 import { deleteKey, keepSibling, saveDraft } from './key_changes.js'
+import { historyCard, loadHistory } from './key_history.js'
 import { lastListing } from './key_table.js'
 import { formatKey, keyHash, parseKey } from './keys.js'
 import { levelField, withLevel } from './levels.js'
@@ -27,7 +29,7 @@ import { loadReplicas, replicasCard } from './replicas.js'
 import { mayLeave, navigate, viewState } from './router.js'
 import { mayRead, mayWrite, writablePrefixes } from './session.js'
 import { state } from './state.js'
-import { isSameEntry, missingEntry, readEntry, toHex, wholeValues } from './values.js'
+import { isSameEntry, missingEntry, readEntry, toHexLines, wholeValues } from './values.js'
 import { factList, loading, titleBar } from './widgets.js'
 
 const initialPreviewBytes = 128 << 10 // of each sibling; more is loaded on request
@@ -44,6 +46,7 @@ function createView(bucket, key) {
     settings: null,
     entry: null, // what the page shows, and what a write replaces; see values.js
     replicas: null,
+    history: null, // see key_history.js
     draft: null, // see draft.js
     originalDraft: null,
     hasConflict: false, // the entry is newer than the one from which the draft was made
@@ -74,7 +77,11 @@ export function keyPage(bucket, key, level) {
     !view.entry && view.replicas && replicasCard(view.replicas, { showsValues: true }),
     view.entry &&
       h('div', { class: classes('key-view', versions.length > 1 && 'has-siblings') },
-        h('div', { class: 'stack' }, storedCard(view), view.draft && editor(view)),
+        h('div', { class: 'stack' },
+          storedCard(view),
+          view.draft && editor(view),
+          view.history && historyCard(view),
+        ),
         view.replicas && replicasCard(view.replicas),
       ),
   ]
@@ -115,6 +122,7 @@ async function loadKey(view) {
   try {
     view.entry = await readEntry(bucket, key, { previewBytes, level, atLeast: writtenContext })
     if (view.entry.versions.length !== 1 && mayWrite(bucket, key)) openEditor(view)
+    if (view.settings.keep_history) await loadHistory(view)
   } catch (error) {
     showError(view, error, '') // the replicas need no quorum, and matter most without one
   }
@@ -230,7 +238,7 @@ function formatVersion({ text, data, size, isJSON }) {
   let shown
   let shownBytes
   if (text === null) {
-    shown = toHex(data.subarray(0, maxShownBinaryBytes)).replace(/(.{47}) /g, '$1\n')
+    shown = toHexLines(data.subarray(0, maxShownBinaryBytes))
     shownBytes = maxShownBinaryBytes
   } else {
     const beginning = text.slice(0, maxShownCharacters)

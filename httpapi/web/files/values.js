@@ -97,3 +97,8 @@ export function toBase64(data) {
 export function toHex(data) {
   return Array.from(data, (byte) => byte.toString(16).padStart(2, '0')).join(' ')
 }
+
+/** Like toHex, with 16 bytes on each line. */
+export function toHexLines(data) {
+  return toHex(data).replace(/(.{47}) /g, '$1\n')
+}

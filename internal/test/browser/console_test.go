@@ -69,6 +69,8 @@ func TestConsole(t *testing.T) {
 		{"users", testUsers},
 		{"own user", testOwnUser},
 		{"backups", testBackups},
+		{"history", testHistory},
+		{"undo", testUndo},
 		{"consistency", testConsistency},
 		{"one prefix", testUserWithOnePrefix},
 		{"manager", testManager},
