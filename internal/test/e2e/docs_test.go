@@ -201,9 +201,11 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 	for _, page := range pages {
 		// connecting.md has the setup code for the recipes, and internal/test/dynamodb runs dynamodb.md.
 		// The guide to a client has only one language, and testing.md starts its own node.
-		// import-export.md has only commands.
 		name := filepath.Base(page)
-		if slices.Contains([]string{"connecting.md", "dynamodb.md", "testing.md", "import-export.md"}, name) || strings.HasSuffix(name, "-client.md") {
+		if slices.Contains([]string{"connecting.md", "dynamodb.md", "testing.md"}, name) || strings.HasSuffix(name, "-client.md") {
+			continue
+		}
+		if slices.Contains(commandGuides, name) {
 			continue
 		}
 		text, err := os.ReadFile(page)
@@ -273,11 +275,23 @@ func TestApplicationRecipes(t *testing.T) {
 	})
 }
 
-func TestImportExportGuide(t *testing.T) {
+// commandGuides have only shell commands, which form one script for each page.
+var commandGuides = []string{"import-export.md", "undo.md"}
+
+func TestCommandGuides(t *testing.T) {
 	t.Parallel()
-	r := newReader(t)
-	script := joinCode(after(t, guides+"import-export.md", "# Import and export data"), "sh")
-	r.prints(script, r.bash(t.TempDir(), "exec 2>&1\n"+cliSetup()+script))
+	for _, name := range commandGuides {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			text, err := os.ReadFile(guides + name)
+			require.NoError(t, err)
+			script := joinCode(examples.InlineOutput(string(text)), "sh")
+			require.Contains(t, script, "→")
+
+			r := newReader(t)
+			r.prints(script, r.bash(t.TempDir(), "exec 2>&1\n"+cliSetup()+script))
+		})
+	}
 }
 
 // cliSetup returns the line after which a script's "rondo" is the program under test, and uses the reader's cluster.
