@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -16,7 +17,9 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/bulk"
+	"github.com/rondodb/rondo/cluster/jobs"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/pacing"
 )
 
 const (
@@ -331,5 +334,60 @@ func TestRestoreDatesDeletesByHistory(t *testing.T) {
 		a.rondo(shell.ExitOK, "spared 1 key", "restore", place, "--changed-since", since)
 		a.wantOnly(earlierValue, "late")
 		a.wantOnly(noValue, "early")
+	})
+}
+
+func TestUndoUpdatesIndexesAndWatches(t *testing.T) {
+	withHistoryTypes(t, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPatch, "buckets/b", `{"index":["n"]}`)
+		a.writeKeys(earlierValue, "k")
+		a.do("wait 1m")
+		since := markTime()
+		a.writeKeys(damagedValue, "k new")
+		markTime()
+
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		watched := map[api.Key]string{}
+		undo := func() { a.undoJob(api.UndoRequest{Since: since}) }
+		for object, err := range a.client().WatchWithReady(ctx, "b", "", undo) {
+			if ctx.Err() != nil {
+				break
+			}
+			require.NoError(t, err)
+			watched[object.Key] = noValue
+			if len(object.Values) > 0 {
+				watched[object.Key] = string(object.Values[0].Data)
+			}
+		}
+		assert.Equal(t, map[api.Key]string{"k": earlierValue, "new": noValue}, watched)
+		assert.Equal(t, []string{"k"}, a.listedKeys("n2", "by=n&is=5"))
+		assert.Empty(t, a.listedKeys("n2", "by=n&is=9"))
+	})
+}
+
+func TestUndoJobCanBeRepeatedAfterCrash(t *testing.T) {
+	hangOnFirstNode := func(c *jobs.Config) {
+		if c.Name == "n1" {
+			c.Pace = func(ctx context.Context, _ time.Duration) error { return pacing.Sleep(ctx, time.Hour) }
+		}
+	}
+	withJobs(t, hangOnFirstNode, func(t *testing.T, j *jobTest) {
+		j.createBucket("b", historyTypes["siblings"])
+		j.writeKeys(earlierValue, "k")
+		j.do("wait 1m")
+		j.writeKeys(damagedValue, "k")
+		id := j.start("n1", "undo/b", `{"since":"10s"}`)
+		j.do("wait 2s")
+		j.writeKeys(laterValue, "good")
+		j.do("crash n1")
+
+		failure := j.await("n2", id, api.JobInterrupted).Error
+		times := regexp.MustCompile(`"since" (\S+) and "until" (\S+)`).FindStringSubmatch(failure)
+		require.NotNil(t, times, failure)
+		id = j.start("n2", "undo/b", fmt.Sprintf(`{"since":%q,"until":%q}`, times[1], times[2]))
+		assert.Equal(t, api.JobProgress{Keys: 1, Unchanged: 1}, j.await("n2", id, api.JobSucceeded).Progress)
+		j.wantOnly(earlierValue, "k")
+		j.wantOnly(laterValue, "good")
 	})
 }
