@@ -55,6 +55,7 @@ func (s suite) testScenarios(t *testing.T) {
 		{"retries", direct, retryScenarios()},
 		{"overload", direct, overloadScenarios},
 		{"changes", direct, scenarios{"resume": (*scenario).resumedChanges}},
+		{"history", direct, scenarios{"past": (*scenario).past}},
 		{"leases", direct, scenarios{"renewal": (*scenario).renewedLock, "stolen lock": (*scenario).stolenLock}},
 		{"nginx", s.startBalancer(t, balancer.Nginx), scenarios{"awkward keys": (*scenario).awkwardKeys, "conditions": (*scenario).conditions}},
 	}

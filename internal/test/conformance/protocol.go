@@ -5,6 +5,7 @@ package conformance
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -47,6 +48,7 @@ type Settings struct {
 	TTLMS   int64    `json:"ttl_ms,omitempty"`
 
 	KeepChangesMS *int64 `json:"keep_changes_ms,omitempty"`
+	KeepHistoryMS *int64 `json:"keep_history_ms,omitempty"`
 }
 
 // Options have the meanings of client.Options.
@@ -65,6 +67,7 @@ type Options struct {
 
 	Where  json.RawMessage `json:"where,omitempty"`
 	Fields []string        `json:"fields,omitempty"`
+	At     time.Time       `json:"at,omitzero"`
 }
 
 // Operation is a part of a batch or a transaction.

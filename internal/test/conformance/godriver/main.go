@@ -26,6 +26,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/internal/test/conformance"
 )
 
@@ -91,6 +92,9 @@ func (d *driver) execute(c command) (reply, error) {
 		if ms := c.Settings.KeepChangesMS; ms != nil {
 			config.KeepChanges = new(time.Duration(*ms) * time.Millisecond)
 		}
+		if ms := c.Settings.KeepHistoryMS; ms != nil {
+			config.KeepHistory = new(time.Duration(*ms) * time.Millisecond)
+		}
 		_, err := db.ConfigureBucket(ctx, c.Bucket, config)
 		return reply{}, err
 	case "drop_index":
@@ -110,7 +114,19 @@ func (d *driver) execute(c command) (reply, error) {
 	case "find_page":
 		return replyOfPage(db.FindPage(ctx, c.Bucket, client.Query{By: c.By, Is: c.Is, Prefix: string(c.Prefix), Range: bounds}, c.Cursor))
 	case "list":
-		return list(ctx, db, c)
+		return list(db.List(ctx, c.Bucket, string(c.Prefix)))
+	case "list_changed":
+		since, err := time.Parse(time.RFC3339, c.Since)
+		if err != nil {
+			return reply{}, err
+		}
+		return list(db.ListChanged(ctx, c.Bucket, string(c.Prefix), since, time.Time{}))
+	case "history":
+		return history(ctx, db, c)
+	case "erase":
+		return replyOf(db.Erase(ctx, c.Bucket, key))
+	case "undo":
+		return undo(ctx, db, c)
 	case "scan":
 		return collect(db.Scan(ctx, c.Bucket, string(c.Prefix)))
 	case "group":
@@ -202,6 +218,7 @@ func optionsOf(o conformance.Options) client.Options {
 		Once:        o.Once,
 		ReturnValue: o.ReturnValue,
 		FullReceipt: o.FullReceipt,
+		At:          o.At,
 		Where:       string(o.Where),
 		Fields:      strings.Join(o.Fields, ","),
 	}
@@ -249,8 +266,34 @@ func replyOfPage(page *api.Page[api.Object], err error) (reply, error) {
 	return r, nil
 }
 
-func list(ctx context.Context, db *client.Client, c command) (r reply, _ error) {
-	for key, err := range db.List(ctx, c.Bucket, string(c.Prefix)) {
+func history(ctx context.Context, db *client.Client, c command) (r reply, _ error) {
+	for version, err := range db.History(ctx, c.Bucket, string(c.Key)) {
+		if err != nil {
+			return r, err
+		}
+		read, err := replyOf(db.With(client.Options{At: version.Modified}).Get(ctx, c.Bucket, string(c.Key)))
+		if err != nil {
+			return r, err
+		}
+		r.Objects = append(r.Objects, versionsOf("", version.Values), read)
+	}
+	return r, nil
+}
+
+func undo(ctx context.Context, db *client.Client, c command) (reply, error) {
+	job, err := admin.StartUndo(ctx, db, c.Bucket, api.UndoRequest{Since: c.Since, Keys: []api.Key{api.Key(c.Key)}})
+	if err != nil {
+		return reply{}, err
+	}
+	job, err = admin.AwaitJob(ctx, db, job.ID)
+	if err != nil {
+		return reply{}, err
+	}
+	return reply{Count: int(job.Progress.Restored)}, nil
+}
+
+func list(keys iter.Seq2[string, error]) (r reply, _ error) {
+	for key, err := range keys {
 		if err != nil {
 			return r, err
 		}

@@ -103,6 +103,14 @@ const commands = {
   find_page: ({ bucket, by, is, prefix, limit, cursor }) =>
     db.findPage(bucket, by, { is, prefix: keyOf(prefix), limit, cursor }).then(encodePage),
   list: (c) => collect(db.list(c.bucket, keyOf(c.prefix), optionsOf(c.options)), (key) => ({ key: base64(keyBytes(key)) })),
+  list_changed: ({ bucket, prefix, since }) => collect(db.listChanged(bucket, keyOf(prefix), { since }), (key) => ({ key: base64(keyBytes(key)) })),
+  async history(c) {
+    const states = [];
+    for await (const version of db.history(c.bucket, keyOf(c.key))) states.push(version, await db.get(c.bucket, keyOf(c.key), { at: version.modified }));
+    return collect(states);
+  },
+  erase: (c) => db.erase(c.bucket, keyOf(c.key)).then(encode),
+  undo: async ({ bucket, key, since }) => ({ count: (await db.undo(bucket, { since, keys: [keyOf(key)] })).progress.restored }),
   scan: (c) => collect(db.scan(c.bucket, keyOf(c.prefix), optionsOf(c.options))),
   group: ({ bucket, prefix, from, to, reverse, limit, options }) =>
     collect(db.group(bucket, keyOf(prefix), { from, to, reverse, limit, ...options })),

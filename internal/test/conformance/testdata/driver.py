@@ -80,7 +80,7 @@ def operation(fields):
 
 
 def in_seconds(options):
-    for name in ("ttl", "keep_changes"):
+    for name in ("ttl", "keep_changes", "keep_history"):
         if f"{name}_ms" in options:
             options[name] = options.pop(f"{name}_ms") / 1000
     return options
@@ -150,7 +150,7 @@ class Driver:
         match command["op"]:
             case "open":
                 await self.open(command)
-            case "get" | "delete" as op:
+            case "get" | "delete" | "erase" as op:
                 return describe(await resolve(getattr(self.db, op)(bucket, key, **options)))
             case "put" | "patch" as op:
                 return describe(await resolve(getattr(self.db, op)(bucket, key, value, **options)))
@@ -187,6 +187,17 @@ class Driver:
             case "list":
                 found = await collect(self.db.list(bucket, prefix, **options))
                 return {"objects": [{"key": encode(key)} for key in found]}
+            case "list_changed":
+                found = await collect(self.db.list_changed(bucket, prefix, since=command["since"]))
+                return {"objects": [{"key": encode(key)} for key in found]}
+            case "history":
+                states = []
+                for version in await collect(self.db.history(bucket, key)):
+                    states += version, await resolve(self.db.get(bucket, key, at=version.modified))
+                return describe_all(states)
+            case "undo":
+                job = await resolve(self.db.undo(bucket, since=command["since"], keys=[key]))
+                return {"count": job["progress"]["restored"]}
             case "scan":
                 return describe_all(await collect(self.db.scan(bucket, prefix, **options)))
             case "group":
