@@ -51,6 +51,7 @@ func TestValidFiles(t *testing.T) {
 		`{"buckets":{"a":{"w":5,"n":5}}}`: 1,
 		"buckets:\n a: &x {ttl: 7d}\n b: *x\n c:":               3,
 		"buckets: {a: {keep_changes: 48h}}":                     1,
+		"buckets: {a: {keep_history: 7d}}":                      1,
 		"buckets: {a: }\n---\nbuckets: {b: }":                   2,
 		"users:\n a: {password_file: strong, grants: [read *]}": 0,
 	} {

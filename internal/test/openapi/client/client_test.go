@@ -130,6 +130,19 @@ func TestRawValues(t *testing.T) {
 	}
 }
 
+func TestHistory(t *testing.T) {
+	c := connect(t)
+	configureBucket(t, "past", BucketChange{KeepHistory: new("1h")})
+	put(t, "past", "k", `"tea"`, PutParams{})
+	put(t, "past", "k", `"milk"`, PutParams{})
+
+	// As with raw=true, the body is not the usual response.
+	history := lastLine[KeyHistory](t, must(c.Get(t.Context(), "past", "k", &GetParams{History: new(true), Timeout: patience}))(t))
+	equal(t, "versions", len(history.Versions), 2)
+	read := expect(c.GetWithResponse(t.Context(), "past", "k", &GetParams{At: &history.Versions[1].Modified, Timeout: patience}))(t, 200).JSON200
+	equal[any](t, "earlier value", read.Values[0].Value, "tea")
+}
+
 func TestSiblings(t *testing.T) {
 	put(t, "siblings", "k", `"tea"`, PutParams{RondoContext: new("none")})
 	put(t, "siblings", "k", `"milk"`, PutParams{RondoContext: new("none")})
