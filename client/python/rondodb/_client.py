@@ -603,7 +603,8 @@ class AsyncClient:
     ) -> dict[str, Any]:
         """Revert the changes of an interval, wait for that job, and return it as the HTTP API does.
 
-        If the job fails or is lost from sight, OutcomeUnknownError has it in problem["job"].
+        It needs the admin grant. If the job fails, or an error ends the wait, OutcomeUnknownError
+        has it in problem["job"].
 
         Args:
             since, until: The ends of the interval. A str may also be a time ago, such as "20m".

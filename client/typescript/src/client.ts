@@ -256,8 +256,9 @@ export class Client {
   }
 
   /**
-   * Reverts the changes of an interval, and waits for that job. If it fails, or the signal or an error ends the
-   * wait, OutcomeUnknownError has it in `problem.job`. The signal does not cancel the job.
+   * Reverts the changes of an interval, and waits for that job. It needs the admin grant. If the job fails, or the
+   * signal or an error ends the wait, OutcomeUnknownError has it in `problem.job`. The signal does not
+   * cancel the job.
    */
   async undo(bucket: string, options: UndoOptions): Promise<Job> {
     checkOptions(options, SUPPORTED.undo);

@@ -3,12 +3,17 @@
 package conformance
 
 import (
+	"sync"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/auth"
 )
+
+// oneJob keeps the clients from starting their jobs together, which a cluster refuses.
+var oneJob sync.Mutex
 
 // A session reads the past without leaving the present, undoes a delete, and erases the key.
 func (s *scenario) past() {
@@ -44,6 +49,11 @@ func (s *scenario) past() {
 	}
 	assert.Equal(s, [][]string{nil, nil, {"2"}, {"2"}, {"1"}, {"1"}}, states)
 
+	open.User = auth.AdminName
+	open.Password = s.secret.AdminPassword()
+	s.do(open)
+	oneJob.Lock()
+	defer oneJob.Unlock()
 	assert.Equal(s, 1, s.do(undo).Count)
 	assert.Equal(s, []string{"2"}, s.stored(bucket, s.key))
 
