@@ -405,22 +405,36 @@ func TestIndexOfChangesIsRebuilt(t *testing.T) {
 
 // With that many changes, a listing examines the keys instead of sorting the index.
 func TestListingOfManyChanges(t *testing.T) {
-	effort.Require(t, effort.Full)
+	const since, until = 11, 2 * maxSortedChanges
 	s := openUntilEnd(t, historyConfig(t))
 	key := func(name string) ring.Key { return ring.NewKey("b", name).InPartition(0, testPartitions) }
 	writeAt(t, s, key("before"), 10, "v")
 	writeAt(t, s, key("deleted"), 10, "v")
-	writeAt(t, s, key("deleted"), 20, "")
+	writeAt(t, s, key("deleted"), until, "")
 	writeAt(t, s, key("later"), 10, "v")
-	writeAt(t, s, key("later"), 21, "v")
-	want := []string{"deleted"}
-	writes := make([]Write, maxSortedChanges)
-	for i := range writes {
-		created, _ := vclock.Object{}.Put(1, vclock.Clock{}, vclock.Sibling{Time: 15, Value: []byte("v")})
-		writes[i] = Write{Key: key(fmt.Sprintf("new%05d", i)), Object: vclock.AppendObject(nil, created)}
-		want = append(want, writes[i].Key.Name)
+	writeAt(t, s, key("later"), until+1, "v")
+	for i := range uint64(maxSortedChanges) {
+		writeAt(t, s, key("hot"), since+i, "v")
 	}
-	s.WriteAll(writes)
-	got := listChanges(t, s, 0, 11, 20)
-	assert.True(t, slices.Equal(want, got), "got %d keys, beginning with %q", len(got), got[:min(len(got), 4)])
+	want := []string{"deleted", "hot"}
+	for i := range 2 * viewChunk {
+		name := fmt.Sprintf("new%03d", i)
+		writeAt(t, s, key(name), since, "v")
+		want = append(want, name)
+	}
+	assert.Equal(t, want, listChanges(t, s, 0, since, until))
+}
+
+// The entries need the same stripes as their keys. If a batch held them all, it would store one write at a time.
+func TestBatchLeavesStripesForItsEntries(t *testing.T) {
+	s := openUntilEnd(t, historyConfig(t))
+	writes := make([]*Write, 2*stripeCount)
+	for i := range writes {
+		writes[i] = &Write{Key: plainKey(i), Object: object(1, 1, "v")}
+	}
+	locked, _ := s.lockOnePerStripe(writes)
+	for _, write := range locked {
+		s.db.stripeOf(write.Key).Unlock()
+	}
+	assert.Less(t, len(locked), stripeCount/2)
 }
