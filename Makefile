@@ -200,7 +200,7 @@ replay replay-check:
 ## Parts of test-full
 
 # The tests of package node that simulate whole clusters for many seeds or scripts.
-SIMULATIONS = ^Test(Simulation|BankBackups|FeedMirrors|Fallbacks|FallbacksMatchModel|OversizedKeysMatchModel|Progress|GrayFaults|ReferenceModel|Scripts|Regions|RegisterFaults|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
+SIMULATIONS = ^Test(Simulation|BankBackups|FeedMirrors|Fallbacks|FallbacksMatchModel|OversizedKeysMatchModel|Progress|GrayFaults|HistoryFaults|ReferenceModel|Scripts|Regions|RegisterFaults|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
 # The tests that do no more at a higher effort have run in "make test".
 .PHONY: packages

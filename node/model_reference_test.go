@@ -85,6 +85,7 @@ type modelBucket struct {
 
 	unindexed    bool // its indexes are added later
 	keepsChanges bool
+	keepsHistory bool
 }
 
 func (b *modelBucket) isLinearizable() bool {

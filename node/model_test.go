@@ -38,7 +38,8 @@ import (
 // model in model_reference_test.go. Add new features of the data API to both files. The requests to
 // a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go,
 // restores under traffic in model_restore_test.go, and oversized keys in model_oversized_test.go.
-// The consumers of the change feed are in model_feed_test.go, and filters in model_filter_test.go.
+// The consumers of the change feed are in model_feed_test.go, filters in model_filter_test.go, and
+// history in model_past_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -240,6 +241,7 @@ func (r *modelRun) run() {
 		r.checkAbsoluteExpiry(bucket)
 	}
 	r.checkMirrors()
+	r.checkPast(buckets[r.seed%4])
 }
 
 // checkExpiryMarkers lets values expire while a member is down, and then uses their keys. The member stays
@@ -560,6 +562,9 @@ func (b *modelBucket) settings() api.Bucket {
 	settings.Index = b.indexes()
 	if b.keepsChanges {
 		settings.KeepChanges = mirrorRetention.String()
+	}
+	if b.keepsHistory {
+		settings.KeepHistory = "24h"
 	}
 	if b.grouped {
 		settings.Group = "/"

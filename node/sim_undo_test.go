@@ -50,11 +50,16 @@ func (a *apiTest) wantOnly(value, keys string) {
 	}
 }
 
-func (a *apiTest) undoJob(request api.UndoRequest) (job api.Job) {
+func (a *apiTest) undoJob(request api.UndoRequest) api.Job {
+	a.t.Helper()
+	return a.undoJobOf("n1", "b", request)
+}
+
+func (a *apiTest) undoJobOf(node, bucket string, request api.UndoRequest) (job api.Job) {
 	a.t.Helper()
 	body, err := json.Marshal(request)
 	require.NoError(a.t, err)
-	a.decode(a.ok("n1", http.MethodPost, "undo/b?wait=20s", string(body)), &job)
+	a.decode(a.ok(node, http.MethodPost, "undo/"+bucket+"?wait=20s", string(body)), &job)
 	return job
 }
 
