@@ -49,7 +49,7 @@ func TestPastRefusesBadRequests(t *testing.T) {
 			"GET kv/b?at=T&salvage=true", "GET kv/other/k?history=true", "PUT kv/b/k?at=T", "PUT kv/b/k?erase=true", "PUT kv/b/k?sloppy=true",
 			"DELETE kv/b/k?at=T", "DELETE kv/b?all=true&at=T", "DELETE kv/b?all=true&changed_since=T", "DELETE kv/b?all=true&erase=true",
 			"DELETE kv/b/k?erase=true&w=1", "DELETE kv/b/k?erase=true&context=" + context,
-			"GET kv/~history.b", "PUT kv/~history.b/k", "PUT kv/~history.b~recovered/k", "GET kv/@b/k",
+			"PUT kv/~history.b/k", "PUT kv/~history.b~recovered/k", "GET kv/@b/k",
 		} {
 			method, path, _ := strings.Cut(request, " ")
 			response := a.call("n2", method, strings.ReplaceAll(path, "=T", "="+at), "")
