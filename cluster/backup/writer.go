@@ -41,8 +41,8 @@ const (
 	// a while.
 	maxBaseAge = maxReuseAge / 2
 
-	// lastKeysHash stands for the hash of a last key in Range.Bounds, where the keys end and the histories begin.
-	lastKeysHash = 1
+	// historiesStartHash begins the Range.Bounds of the first range with history entries.
+	historiesStartHash = 1
 )
 
 // Writer writes one backup, and reuses the unchanged files of the previous one. Its methods must be
@@ -252,7 +252,9 @@ func (w *Writer) BeginHistory(ctx context.Context, bucket string) error {
 	if len(w.lines) == 0 || ring.IsHistoryBucket(w.firstBucket) {
 		return nil
 	}
-	return w.endAndUploadRange(ctx, lastKeysHash)
+	err := w.endAndUploadRange(ctx, 0) // as in a backup without histories, whose files it can then reuse
+	w.startHash = historiesStartHash
+	return err
 }
 
 // OmitBucket leaves out a bucket. keys and bytes are what it has added to Keys and Bytes. Its
