@@ -88,7 +88,7 @@ func (e Engine) NewUndo(ctx context.Context, options UndoOptions) (*Undo, error)
 	}
 	history, isKept := buckets.Histories[options.Bucket]
 	if !isKept {
-		return nil, withAdvice(fmt.Errorf("bucket %s has %w", options.Bucket, ErrOutsideHistory), "check its name, or restore a backup; with the setting keep_history, later changes can be undone")
+		return nil, withAdvice(fmt.Errorf("bucket %s has %w", options.Bucket, ErrOutsideHistory), "check its name and that you may read it, or restore a backup; with the setting keep_history, later changes can be undone")
 	}
 	if options.Requested.IsZero() {
 		options.Requested = history.Until // Client.ClusterTime is not exact enough
@@ -147,11 +147,16 @@ func (u *Undo) Run(ctx context.Context) (UndoResult, error) {
 	if spared := result.Keys.Spared; spared > 0 {
 		u.engine.warnf("spared %s with later changes, which may still have the mistake; %s reverts those changes too", humanize.Plural(spared, "key"), u.engine.Terms.Overwrite)
 	}
+	if err != nil && ctx.Err() != nil && !u.options.DryRun {
+		u.engine.warnf("writes that were in flight may have been applied, although they are not counted")
+	}
 	switch {
 	case err == nil:
 		return result, nil
 	case ctx.Err() != nil:
 		err = ErrInterrupted
+	case isForbidden(err):
+		return result, withAdvice(err, fmt.Sprintf("with grants on a prefix, use %s or %s", u.engine.Terms.Prefix, u.engine.Terms.Key))
 	case client.IsOutsideHistory(err):
 		return result, withAdvice(fmt.Errorf("the undo is incomplete, because the history no longer reaches back far enough: %w", err), "restore the remaining keys from a backup; before a long undo, raise keep_history")
 	}

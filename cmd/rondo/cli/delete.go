@@ -73,6 +73,10 @@ func eraseKeys(ctx context.Context, s *shell.Session, c *client.Client, f *keyFl
 	if err != nil {
 		return err
 	}
+	if message := s.UnknownBucketMessage(ctx, bucket); message != "" {
+		// The node would report success, although the data is still in the bucket that was meant.
+		return shell.ErrorWithExitCode(shell.ExitNotFound, errors.New("nothing was erased"), message)
+	}
 	for _, key := range keys {
 		erased, err := c.Erase(ctx, bucket, key)
 		if err != nil {

@@ -81,7 +81,7 @@ func printHistory(ctx context.Context, s *shell.Session, c *client.Client, bucke
 		cursor = page.Cursor
 		switch {
 		case cursor == "" && printed == 0:
-			return shell.ErrorWithExitCode(shell.ExitNotFound, fmt.Errorf("%s has had no value since %s", shell.Quote(key), page.Since.Format(time.RFC3339)), "")
+			return shell.ErrorWithExitCode(shell.ExitNotFound, fmt.Errorf("%s has no versions: it was erased, or has had no value since %s", shell.Quote(key), page.Since.Format(time.RFC3339)), "")
 		case cursor == "":
 			return nil
 		}

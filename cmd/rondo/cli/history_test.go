@@ -63,6 +63,7 @@ func TestDurationsCountBackFromTheClusterTime(t *testing.T) {
 		"list b --count --at 2h":                       "at",
 		"export b --at 2h":                             "at",
 		"list b --changed-since 2h":                    "changed_since",
+		"list b --count --changed-since 2h":            "changed_since",
 		"list b --changed-since 3h --changed-until 2h": "changed_until",
 	} {
 		_, stderr, _ := rondo(t, f, "", split(command)...)
@@ -73,7 +74,7 @@ func TestDurationsCountBackFromTheClusterTime(t *testing.T) {
 	}
 	for _, command := range []string{
 		"get b k --at soon", "get b k --at 0001-01-01T00:00:00Z", "get b k --at 2h --context-file f",
-		"list b --count --changed-since 2h", "delete b k --erase --w 1",
+		"delete b k --erase --w 1",
 	} {
 		_, _, code := rondo(t, f, "", split(command)...)
 		assert.Equal(t, shell.ExitUsage, code, command)
@@ -88,7 +89,7 @@ func TestLosingHistoryNeedsConfirmation(t *testing.T) {
 			body, _ := io.ReadAll(r.Body)
 			changes <- string(body) + r.URL.Query().Get("erase")
 		}
-		io.WriteString(w, `{"keep_history":"48h"}`)
+		io.WriteString(w, `{"keep_history":"48h","buckets":{"b":{}}}`)
 	})
 	for command, want := range map[string][]string{
 		"buckets set b --keep-history 2d":   {`{"keep_history":"2d"}`},
@@ -109,4 +110,47 @@ func TestLosingHistoryNeedsConfirmation(t *testing.T) {
 	}
 	stdout, _, _ := rondo(t, f, "", "buckets", "get", "b")
 	assert.Regexp(t, `KEEP HISTORY\n.* 48h\n`, stdout)
+}
+
+func TestHistoryOfEmptiedBucket(t *testing.T) {
+	t.Parallel()
+	_, run := realCluster(t)
+	run(shell.ExitOK, "", "buckets", "set", "b", "--keep-history", "1h")
+	run(shell.ExitOK, "", "put", "b", "a/1", "1")
+	run(shell.ExitOK, "", "put", "b", "c d", "1")
+	since := time.Now().Format(time.RFC3339Nano)
+	run(shell.ExitOK, "", "delete", "b", "a/1", "c d")
+
+	run(shell.ExitOK, `{"count":2}`, "list", "b", "--changed-since", since, "--count", "-o", "json")
+	run(shell.ExitOK, "", "list", "b", "--changed-since", since, "--prefix", "other")
+	run(shell.ExitOK, "", "list", "b", "--at", since, "--prefix", "other")
+	run(shell.ExitOK, "exported 0 keys", "export", "b", "--at", since, "--prefix", "other")
+	run(shell.ExitNotFound, "rondo history shows", "get", "b", "other", "--at", since)
+
+	// The command that undoes an undo is as narrow as that was.
+	run(shell.ExitOK, "Z --prefix a/\n", "undo", "b", "--since", since, "--prefix", "a/")
+	run(shell.ExitOK, "Z --key 'c d'\n", "undo", "b", "--since", since, "--key", "c d")
+
+	run(shell.ExitNotFound, "there is no bucket bb", "delete", "bb", "a/1", "--erase")
+	run(shell.ExitOK, "erased", "delete", "b", "a/1", "--erase")
+	run(shell.ExitNotFound, "it was erased", "history", "b", "a/1")
+}
+
+func TestAdviceAfterFailedUndoAndErase(t *testing.T) {
+	f := fakeOf(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/v1/buckets":
+			io.WriteString(w, `{"histories":{"b":{"since":"2027-01-05T10:00:00Z","until":"2027-01-05T11:00:00Z"}}}`)
+		case r.Method == http.MethodDelete:
+			w.WriteHeader(http.StatusGatewayTimeout)
+			io.WriteString(w, `{"status":504,"code":"quorum_timeout","outcome":"unknown"}`)
+		default:
+			w.WriteHeader(http.StatusForbidden)
+			io.WriteString(w, `{"status":403,"code":"permission_denied"}`)
+		}
+	})
+	_, stderr, _ := rondo(t, f, "", split("undo b --since 10m")...)
+	assert.Contains(t, stderr, "use --prefix or --key")
+	_, stderr, _ = rondo(t, f, "", split("delete b k --erase")...)
+	assert.Contains(t, stderr, "repeat the command")
 }

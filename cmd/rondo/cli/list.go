@@ -162,18 +162,15 @@ func countKeys(cmd *cobra.Command, s *shell.Session, c *client.Client, bucket st
 			return shell.UsageError(fmt.Errorf("--count prints only the number of all matching keys: omit --%s", name))
 		}
 	}
-	if !f.changedSince.IsZero() || !f.changedUntil.IsZero() {
-		return shell.UsageError(errors.New("--count cannot count changed keys: omit it, and pipe the listing through wc -l"))
-	}
 	query, err := f.query()
 	if err != nil {
 		return err
 	}
-	selection := client.Query{By: f.by, Is: f.is, Range: client.Range{From: query.Get("from"), To: query.Get("to")}}
+	query.Del("values")
 
 	start := time.Now()
 	stop := s.StartProgress(func() string { return fmt.Sprintf("counting keys: %v", time.Since(start).Round(time.Second)) })
-	count, err := c.With(client.Options{R: f.r, Where: f.where, At: f.at}).Count(cmd.Context(), bucket, query.Get("prefix"), selection)
+	count, err := sumCounts(cmd.Context(), c, bucket, query)
 	stop()
 	if err != nil {
 		return err
@@ -186,6 +183,24 @@ func countKeys(cmd *cobra.Command, s *shell.Session, c *client.Client, bucket st
 		}
 	}
 	return s.PrintResult(map[string]int64{"count": count}, fmt.Sprintln(count))
+}
+
+// sumCounts adds up the parts in which a node counts the keys of a listing. Client.Count cannot select changed keys.
+func sumCounts(ctx context.Context, c *client.Client, bucket string, query url.Values) (int64, error) {
+	query.Set("count", "true")
+	request := client.Request{Path: "/v1/kv/" + url.PathEscape(bucket), Query: query, Timed: true}
+	var total int64
+	for {
+		var part api.Count
+		if err := c.Do(ctx, request, &part); err != nil {
+			return 0, err
+		}
+		total += part.Count
+		if part.Cursor == "" {
+			return total, nil
+		}
+		query.Set("cursor", part.Cursor)
+	}
 }
 
 // listKeys prints pages of keys until there are no more, or the limit is reached.
@@ -218,7 +233,8 @@ func listKeys(ctx context.Context, s *shell.Session, c *client.Client, bucket st
 		}
 	}
 
-	if printed == 0 {
+	// That the bucket is empty now says nothing about its past, and a misspelled one has no history.
+	if printed == 0 && f.at.IsZero() && f.changedSince.IsZero() {
 		return s.CheckHasKeys(ctx, bucket)
 	}
 	if cursor != "" && !s.JSON {

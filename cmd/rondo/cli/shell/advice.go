@@ -103,6 +103,8 @@ func specificAdvice(cmd *cobra.Command, problem *client.Error) string {
 		return "use smaller arrays and sets, or drop that index; its limit cannot be raised"
 	case problem.Code == api.CodeTooLarge && name == "txn":
 		return "use fewer keys or smaller values in one transaction"
+	case outcomeUnknown && name == "delete" && cmd.Flags().Changed("erase"):
+		return "repeat the command, even if the key seems to be gone; that also erases what was written to it in between"
 	case outcomeUnknown && (name == "put" || name == "delete"):
 		return "the write may have been applied: read the key before you write it again, or send the same bytes again"
 	}
@@ -121,6 +123,9 @@ func specificAdvice(cmd *cobra.Command, problem *client.Error) string {
 			return "if no replica has the versions in " + contextFile + " any more, get the key without that file"
 		}
 	case api.CodeKeyNotFound:
+		if cmd.Flags().Changed("at") {
+			return "rondo history shows when the key had a value"
+		}
 		if problem.Reason == "deleted" {
 			return "use rondo put to write it again"
 		}

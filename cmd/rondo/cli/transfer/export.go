@@ -135,7 +135,7 @@ func exportFile(ctx context.Context, cmd *cobra.Command, s *shell.Session, optio
 		if err := exportCompressed(ctx, job, strings.ToLower(filepath.Ext(path)), w); err != nil {
 			return err
 		}
-		if job.Progress().Keys == 0 && job.CheckComplete() == nil {
+		if job.Progress().Keys == 0 && job.CheckComplete() == nil && options.At.IsZero() {
 			return s.CheckHasKeys(ctx, options.Bucket) // create no file for a misspelled bucket
 		}
 		return nil

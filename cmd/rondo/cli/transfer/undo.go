@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/humanize"
 )
 
 const undoHelp = `Give each key that was written or deleted from --since to --until the state that
@@ -23,8 +24,8 @@ and named, unless you use --overwrite. That is not a failure. Keys that cannot
 be written are listed, and the exit code is 1.
 
 The command prints the exact times with which you can repeat it after an
-interruption, and those that undo it. The user needs read and write access to
-the keys; with grants on a prefix, use --prefix or --key.
+interruption, and the command that undoes it. The user needs read and write
+access to the keys; with grants on a prefix, use --prefix or --key.
 
 See docs/api/undo.md.`
 
@@ -85,11 +86,23 @@ func runUndo(ctx context.Context, s *shell.Session, options bulk.UndoOptions) er
 	stopProgress()
 	summary := fmt.Sprintf("%s, in %s\n", describeUndo(result.Keys, options.DryRun), shell.Duration(time.Since(began)))
 	if reversal := result.Reversal; reversal.Since != "" {
-		summary += fmt.Sprintf("to undo this, and all other writes of that time, use --since %s --until %s\n", reversal.Since, reversal.Until)
+		summary += "to undo this, and all other writes of that time: " + undoCommandLine(options.Bucket, reversal) + "\n"
 	}
 	printErr := cmp.Or(out.Flush(), s.PrintText(summary))
 	printOmissions(s, result.Keys, result.Failures)
 	return cmp.Or(err, printErr)
+}
+
+// undoCommandLine returns the command for a request. Without its keys or prefix, it would revert others' writes too.
+func undoCommandLine(bucket string, request api.UndoRequest) string {
+	flags := fmt.Sprintf("--since %s --until %s", request.Since, request.Until)
+	if request.Prefix != "" {
+		flags += " --prefix " + humanize.ShellQuote(request.Prefix)
+	}
+	for _, key := range request.Keys {
+		flags += " --key " + humanize.ShellQuote(string(key))
+	}
+	return shell.Command("rondo undo", flags, bucket)
 }
 
 func describeUndo(keys bulk.WriteCounts, isDryRun bool) string {
