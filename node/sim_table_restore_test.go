@@ -99,11 +99,14 @@ func TestTableRestoreSurvivesItsNode(t *testing.T) {
 		a.wantMention(a.dynamoDB(other, "Scan", target).Body, "is being restored")
 		a.wantMention(a.dynamoDB(other, "PutItem", target+","+taggedItem(0, "early")).Body, "ResourceNotFoundException")
 		a.wantMention(a.dynamoDB(other, "UpdateTable", target+`,"DeletionProtectionEnabled":true`).Body, "ResourceInUseException")
+		a.wantMention(a.call(other, "PATCH", "buckets/copy", `{"keep_changes":"1h"}`).Body, "is being restored")
+		a.wantMention(a.call(other, "PUT", "buckets/copy", a.ok(other, "GET", "buckets/copy", "").Body).Body, "is being restored")
 
 		a.awaitRestore(other, "copy", isRestored)
 		assert.Equal(t, map[string]int{"good": 200}, a.tagsIn(other, target))
 		assert.Equal(t, map[string]int{"good": 200}, a.tagsIn(other, target+`,"IndexName":"byTag"`))
 		a.wantMention(a.restoreItems(other, "copy", at).Body, "TableAlreadyExistsException")
+		a.ok(other, "PATCH", "buckets/copy", `{"keep_changes":"1h"}`)
 	})
 }
 
