@@ -63,7 +63,10 @@ func (o *Objects) lockEntry(w *keyWrite, entry ring.Key) error {
 func (o *Objects) recordReplaced(w *keyWrite, old, next vclock.Object) error {
 	state, id := past.StateOf(old)
 	_, nextID := past.StateOf(next)
-	isTransferred := id.Kind == past.Created && w.isRepair && !o.recovery.CountsInReadQuorum(w.group)
+	// The other owners record an old state, and also send the entry of a new key. A disk that was rolled back may
+	// have a state that they have erased or trimmed since.
+	isOld := id.Time <= o.groups.getOrCreate(w.group).timestamps.lowerBound()
+	isTransferred := isOld && w.isRepair && !o.recovery.CountsInReadQuorum(w.group)
 	if nextID == id || isTransferred || w.entry != nil {
 		return nil
 	}
@@ -94,7 +97,8 @@ func (o *Objects) recordIfLate(w *keyWrite, stored, received vclock.Object) erro
 	if stored.IsRegister() {
 		isLate = stored.Clock.Covers(received.Clock) && register.MayDescendFrom(stored, received)
 	}
-	if !isLate {
+	// All owners have had the stable states, and may have erased them. A removed node still offers those.
+	if !isLate || id.Time <= o.groups.getOrCreate(w.group).timestamps.stable.Load() {
 		return nil
 	}
 	id.Until = id.Time // its coordinator records when it was replaced

@@ -296,6 +296,28 @@ func TestErasure(t *testing.T) {
 	assert.Equal(t, []string{pastKey.Name}, listChanges(t, s, partitionOf(pastKey.Token, testPartitions), 40, 40))
 }
 
+// Once an erasure is garbage collected, nothing hides a state that is recorded again.
+func TestOutdatedDiskRecordsNoErasedState(t *testing.T) {
+	s := openUntilEnd(t, historyConfig(t))
+	rolledBack := openUntilEnd(t, historyConfig(t))
+	groups := groupOf(s, pastKey)
+	erased := writeAt(t, s, pastKey, 10, "erased")
+	replicate(t, rolledBack, pastKey, erased)
+	collect(t, rolledBack, groups, 15)
+	writeAt(t, s, pastKey, 20, "")
+	current := writeAt(t, s, pastKey, 30, "new")
+	collect(t, s, groups, 40)
+
+	entries := entriesOf(t, s)
+	require.NoError(t, s.MergeIfSafe(pastKey, vclock.AppendObject(nil, erased)))
+	assert.Equal(t, entries, entriesOf(t, s), "after the offer of a removed node")
+
+	entries = entriesOf(t, rolledBack)
+	require.NoError(t, rolledBack.Recovery().SetState(groups, Recovering, "restored"))
+	require.NoError(t, rolledBack.Merge(pastKey, vclock.AppendObject(nil, current)))
+	assert.Equal(t, entries, entriesOf(t, rolledBack), "after the repair of a restored disk")
+}
+
 func TestInvalidEntryNamesAreRejected(t *testing.T) {
 	s := openUntilEnd(t, historyConfig(t))
 	for _, name := range []string{"k", past.Name("k", past.ID{Kind: past.Replaced, Time: 2, Until: 1})} {
