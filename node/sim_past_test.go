@@ -251,3 +251,25 @@ func TestEraseReachesAnAbsentReplica(t *testing.T) {
 		assert.Equal(t, []string{`{"v":3}`}, a.timeline("n3", "b/k", ""))
 	})
 }
+
+// A delete only moves the value into the history, so erasing is how a key makes room.
+func TestEraseOnFullDisks(t *testing.T) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.s.diskSize = 64 << 20
+		a.s.reserve = 16 << 20
+		a.do("cluster 4")
+		a.createBucket("b", `{"keep_history":"1h"}`)
+		const keys = "a b c d" // some are forwarded
+		a.writeKeys("1", keys)
+		for _, h := range a.s.hosts {
+			h.disk.SetCapacity(h.disk.Used() + 14<<20)
+		}
+		a.do("wait 10s")
+		require.Contains(t, a.call("n1", "PUT", "kv/b/a", "2").Body, "full")
+
+		for key := range strings.FieldsSeq(keys) {
+			a.ok("n1", "DELETE", "kv/b/"+key+"?erase=true", "")
+			assert.Empty(t, a.timeline("n2", "b/"+key, ""))
+		}
+	})
+}

@@ -65,7 +65,7 @@ func (l *Linearizable) routeToLeader(ctx context.Context, p *writePlan) (WriteRe
 		candidate := l.leaderIndex(t)
 		worstAllowedRole := rolePreferred
 		if candidate < 0 || (failed | declined).Has(candidate) {
-			candidate = l.chooseSuccessor(t, p.options.replicaUse(&p.value), failed)
+			candidate = l.chooseSuccessor(t, p.options.replicaUse(t.key, &p.value), failed)
 			worstAllowedRole = roleLastResort
 		}
 		if candidate < 0 || ctx.Err() != nil {

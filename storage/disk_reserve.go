@@ -9,6 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/past"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -33,6 +34,8 @@ func MayUseReserve(key ring.Key, old, next vclock.Object) bool {
 	case next.IsLocked():
 		return false
 	case ring.IsHiddenBucket(key.Bucket): // the decision of a transaction
+		return true
+	case past.IsErasure(key): // only that frees the space of a deleted key with history
 		return true
 	case old.IsRegister() && old.MaxTime() == next.MaxTime(): // a read through the leader
 		return true

@@ -13,7 +13,7 @@ import (
 
 // historySizeOf returns how many bytes an object of the given size adds to a history, or 0 if it is not in the index.
 func historySizeOf(key ring.Key, size int) int {
-	if !ring.IsHistoryBucket(key.Bucket) || isErasure(key) {
+	if !ring.IsHistoryBucket(key.Bucket) || past.IsErasure(key) {
 		return 0
 	}
 	const recordsWithName = 3 // the object, its listing entry, and the index

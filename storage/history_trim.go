@@ -48,11 +48,6 @@ func (gc *TombstoneGC) trimEntry(state *groupState, dbKey []byte) (removed bool,
 
 func always(ring.ReplicaGroup, vclock.Object, uint64) bool { return true }
 
-// isErasure reports whether a key is that of a past.Erasure.
-func isErasure(key ring.Key) bool {
-	return ring.IsHistoryBucket(key.Bucket) && past.ParseID(key.Name).Kind == past.Erasure
-}
-
 // removeErased removes the entries that an erasure covers. That happens when it arrives, and again before it is
 // garbage collected, because a crash may have interrupted the work, or a late write may have added an entry.
 func (o *Objects) removeErased(erasure ring.Key) error {

@@ -60,6 +60,11 @@ const erasureLife = vclock.MinRegisterTombstoneAge + uint64(time.Hour)
 // stays in effect until it is garbage collected, which happens only after every replica has received it.
 func ErasureName(key string) string { return Name(key, ID{Kind: Erasure}) }
 
+// IsErasure reports whether a key is that of an erasure.
+func IsErasure(key ring.Key) bool {
+	return ring.IsHistoryBucket(key.Bucket) && len(key.Name) >= idLen && ParseID(key.Name).Kind == Erasure
+}
+
 // ErasureExpiry returns the expiry of an erasure for a delete with the given timestamp.
 func ErasureExpiry(deleted uint64) uint64 { return deleted + erasureLife }
 
