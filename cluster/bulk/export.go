@@ -98,7 +98,7 @@ func (e *Export) Run(ctx context.Context, w io.Writer) error {
 		query.Set("fields", e.options.Fields)
 	}
 	if !e.options.At.IsZero() {
-		query.Set("at", e.options.At.UTC().Format(time.RFC3339Nano))
+		query.Set("at", formatExactly(e.options.At))
 	}
 	if e.options.Salvage {
 		query.Set("salvage", "true")

@@ -277,6 +277,9 @@ func timestampToTime(timestamp uint64) time.Time {
 	return time.Unix(0, int64(min(timestamp, math.MaxInt64))).UTC()
 }
 
+// timeToTimestamp is the inverse of timestampToTime. Unlike UnixNano, it saturates.
+func timeToTimestamp(t time.Time) uint64 { return uint64(max(0, t.Sub(time.Unix(0, 0)))) }
+
 // firstLiveSibling returns the first sibling that is not a tombstone, or nil.
 func firstLiveSibling(object vclock.Object) *vclock.Sibling {
 	for i := range object.Siblings {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -29,7 +28,7 @@ func parsePastTime(params *call.Query, name string) uint64 {
 	if !params.Has(name) {
 		return 0
 	}
-	return min(uint64(max(1, at.Sub(time.Unix(0, 0)))), request.MaxTimestamp) // unlike UnixNano, Sub cannot overflow
+	return min(max(1, timeToTimestamp(at)), request.MaxTimestamp)
 }
 
 // parsePastOfKey parses "at" and "history", after the other parameters of a read.

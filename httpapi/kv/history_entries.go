@@ -1,8 +1,6 @@
 package kv
 
 import (
-	"time"
-
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
@@ -73,8 +71,7 @@ func (h *Handlers) RestoreHistory(c *call.Call) error {
 
 	ctx, cancel := c.Context()
 	defer cancel()
-	since := uint64(max(0, step.Since.Sub(time.Unix(0, 0))))
-	if err := h.config.Buckets.RestoreHistory(ctx, c.Bucket, step.ID, since); err != nil {
+	if err := h.config.Buckets.RestoreHistory(ctx, c.Bucket, step.ID, timeToTimestamp(step.Since)); err != nil {
 		return err
 	}
 	return h.sendSettings(c)

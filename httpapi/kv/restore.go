@@ -74,7 +74,7 @@ func (h *Handlers) withRestoreOptions(c *call.Call, op *api.Operation, value req
 	value.Restore.IfMissing = op.IfMissing
 	value.Restore.IfUnchanged = op.IfUnchanged
 	value.Restore.EnforceEntryLimit = !c.User.IsAllowed(auth.Manage, c.Bucket, "") // a manager could drop the index anyway
-	value.Restore.SavedAt = uint64(max(0, op.SavedAt.Sub(time.Unix(0, 0))))        // unlike UnixNano, Sub cannot overflow
+	value.Restore.SavedAt = timeToTimestamp(op.SavedAt)
 	return value, nil
 }
 
