@@ -166,6 +166,113 @@ func TestRestoredHistoryEndsWithTheSavedState(t *testing.T) {
 	})
 }
 
+func TestIncrementalBackupSavesEntriesFromItsOwnTime(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"1h"}`, func(t *testing.T, p *pastTest) {
+		p.put("a/k", "1")
+		p.putMany("b", 300, 1)
+		p.backUp()
+		p.write("k", 1)
+		p.afterPages = []func(){func() { // after the bucket a
+			p.write("k", 2)
+			p.putMany("b", 300, 2) // some of these entries share a sector with an inherited one
+		}}
+		saved, _ := p.backUp()
+		require.Empty(t, saved.FullReason)
+		p.wantValue("n2", "kv/b/k", `{"v":2}`)
+		require.Empty(t, p.compareWithFull().FullReason)
+
+		p.ok("n1", "DELETE", "buckets/b?drop=true", "")
+		p.mustRestore(p.apiTest, saved, api.RestoreRequest{})
+		p.wantValue("n2", "kv/b/k?at="+p.times[1], `{"v":1}`)
+		p.undoJob(api.UndoRequest{Since: p.times[1]})
+		p.wantValue("n2", "kv/b/k", `{"v":1}`)
+	})
+}
+
+func TestRestoredHistoryHasTransactionsFromTheBackupsTime(t *testing.T) {
+	withPastBackups(t, historyTypes["linearizable"], func(t *testing.T, p *pastTest) {
+		p.write("k", 1)
+		p.write("moved", 1)
+		p.afterPages = []func(){func() {
+			p.ok("n2", "POST", "txn", `[{"bucket":"b","put":"k","value":2},{"bucket":"b","delete":"moved"},{"bucket":"b","put":"new","value":1}]`)
+			p.do("wait 1s")
+			p.times = append(p.times, markTime())
+		}}
+		saved, _ := p.backUp()
+		want := p.pastOf(p.apiTest, "b", "k", "moved", "new")
+		p.mustRestore(p.apiTest, saved, api.RestoreRequest{Bucket: "b", As: "c"})
+		assert.Equal(t, want, p.pastOf(p.apiTest, "c", "k", "moved", "new"))
+	})
+}
+
+func TestUndoAfterRestore(t *testing.T) {
+	t.Parallel()
+	for name, settings := range historyTypes {
+		t.Run(name, func(t *testing.T) { withPastBackups(t, settings, checkUndoAfterRestore) })
+	}
+}
+
+func checkUndoAfterRestore(t *testing.T, p *pastTest) {
+	p.writeKeys(earlierValue, "good damaged deleted")
+	since := markTime()
+	p.writeKeys(damagedValue, "damaged created")
+	p.writeKeys(noValue, "deleted")
+	until := markTime()
+	p.writeKeys(laterValue, "later")
+	p.do("wait 5s")
+	saved, _ := p.backUp()
+	p.ok("n1", "DELETE", "buckets/b?drop=true", "")
+	p.mustRestore(p.apiTest, saved, api.RestoreRequest{})
+
+	assert.ElementsMatch(t, []string{"created", "damaged", "deleted"}, p.listedKeys("n1", "changed_since="+since+"&changed_until="+until))
+	p.undoJob(api.UndoRequest{Since: since, Until: until, Overwrite: true}) // the restore counts as a later write
+	p.wantOnly(earlierValue, "good damaged deleted")
+	p.wantOnly(noValue, "created")
+	p.wantOnly(laterValue, "later")
+
+	p.undoJob(api.UndoRequest{Since: since})
+	p.wantOnly(earlierValue, "good damaged deleted")
+	p.wantOnly(noValue, "created later")
+}
+
+func TestRestoredHistoryHasDeleteThatAReplicaHasMissed(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"1h"}`, func(t *testing.T, p *pastTest) {
+		p.write("k", 1)
+		p.do("drain n3")
+		p.write("k", 2)
+		p.write("k", 0)
+		p.do("start n3", "wait 10s")
+		saved, _ := p.backUp()
+		p.mustRestore(p.apiTest, saved, api.RestoreRequest{Bucket: "b", As: "c"})
+		assert.Equal(t, p.pastOf(p.apiTest, "b", "k"), p.pastOf(p.apiTest, "c", "k"))
+	})
+}
+
+func TestBackupDoesNotVouchForHistoryThatWasBeingRestored(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"1h"}`, func(t *testing.T, p *pastTest) {
+		p.write("k", 1)
+		reserved := time.Now()
+		p.ok("n1", "POST", "cluster/backup/history", `{"bucket":"b","id":1}`)
+		p.afterPages = []func(){func() {
+			p.ok("n1", "POST", "cluster/backup/history", `{"bucket":"b","id":1,"since":"`+p.times[0]+`"}`)
+		}}
+		saved, _ := p.backUp()
+		assert.WithinRange(t, saved.Histories["b"].Since, reserved, time.Now())
+	})
+}
+
+func TestCopyStartsItsOwnHistory(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"1h"}`, func(t *testing.T, p *pastTest) {
+		p.write("k", 1)
+		p.write("k", 2)
+		engine := bulk.Engine{Client: p.s.hosts[0].running().api.LocalClient(), Terms: bulk.APITerms}
+		_, err := engine.NewCopy(bulk.CopyOptions{Source: "b", Target: "c"}).Run(t.Context())
+		require.NoError(t, err)
+		assert.Equal(t, []string{`{"v":2}`}, p.timeline("n2", "c/k", ""))
+		p.wantPastRefused("c")
+	})
+}
+
 func TestRestoredHistoryOutlivesTheSavedWindow(t *testing.T) {
 	withPastBackups(t, `{"keep_history":"5m"}`, func(t *testing.T, p *pastTest) {
 		p.write("k", 1)

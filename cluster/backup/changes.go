@@ -31,6 +31,15 @@ func (c *Changes) Contains(subsector api.Subsector) bool {
 	return hasSector || hasSubsector
 }
 
+// addSectors adds whole sectors, which must be ascending.
+func (c *Changes) addSectors(sectors []int) {
+	added := Changes{Sectors: sectors}
+	c.Subsectors = slices.DeleteFunc(c.Subsectors, added.Contains)
+	c.Sectors = append(c.Sectors, sectors...)
+	slices.Sort(c.Sectors)
+	c.Sectors = slices.Compact(c.Sectors)
+}
+
 // SubsectorReader returns the current digests of the subsectors in up to api.MaxListedSectors sectors. A subsector may occur
 // once for each replica count. ok is false if the cluster cannot provide them.
 type SubsectorReader func(sectors []int) (subsectors api.SubsectorDigests, ok bool)

@@ -172,7 +172,7 @@ func (w *Writer) Inherit(ctx context.Context, current *Digests, readSubsectors S
 		return nil, w.fallBackToFull(errTooManyChanges)
 	}
 	inc := newIncrement(w.previous)
-	lines, err := w.loadLines(ctx, inc, sectors)
+	lines, err := w.loadLines(ctx, inc.ranges, sectors)
 	if err != nil {
 		return nil, w.fallBackToFull(err)
 	}
@@ -186,6 +186,31 @@ func (w *Writer) Inherit(ctx context.Context, current *Digests, readSubsectors S
 	w.backup.RemovedBytes = w.previous.RemovedBytes
 	w.countInherited()
 	return changes, nil
+}
+
+// ExtendChanges adds the sectors in which two digests differ to the changes from Inherit. Only history entries may be
+// added afterward, and none before. ok is false if the backup must start again, and read all keys.
+func (w *Writer) ExtendChanges(ctx context.Context, changes *Changes, before, current *Digests) (ok bool, err error) {
+	sectors, ok := current.changedSince(before.encode())
+	if !ok {
+		return false, nil
+	}
+	inc := w.increment
+	ranges := slices.DeleteFunc(slices.Clone(inc.ranges), func(r *inheritedRange) bool { return !r.HoldsHistory() })
+	lines, err := w.loadLines(ctx, ranges, sectors)
+	if err != nil {
+		return false, w.fallBackToFull(err)
+	}
+	for _, sectorLines := range lines {
+		for _, line := range sectorLines {
+			if !changes.Contains(line.subsector()) {
+				inc.pending[line.indexEntry] = line.linePosition
+				w.Bytes.Add(-line.lineSize())
+			}
+		}
+	}
+	changes.addSectors(sectors)
+	return true, nil
 }
 
 // SetFullReason records why this backup reads all keys. Inherit does so itself. The reason is stored
@@ -239,8 +264,8 @@ func newIncrement(previous *Backup) *increment {
 	return inc
 }
 
-// loadLines reads the indexes and bitmaps of all ranges, and returns the lines of the given sectors.
-func (w *Writer) loadLines(ctx context.Context, inc *increment, sectors []int) (map[int][]oldLine, error) {
+// loadLines reads the indexes and bitmaps of ranges, and returns the lines of the given sectors.
+func (w *Writer) loadLines(ctx context.Context, ranges []*inheritedRange, sectors []int) (map[int][]oldLine, error) {
 	lines := map[int][]oldLine{}
 	if len(sectors) == 0 {
 		return lines, nil
@@ -251,7 +276,7 @@ func (w *Writer) loadLines(ctx context.Context, inc *increment, sectors []int) (
 	}
 	var mu sync.Mutex // guards lines and count
 	count := 0
-	err := ForEachParallel(ctx, concurrency, inc.ranges, func(r *inheritedRange) error {
+	err := ForEachParallel(ctx, concurrency, ranges, func(r *inheritedRange) error {
 		index, _, err := w.readSidecar(ctx, r.Index)
 		if err != nil {
 			return err

@@ -30,6 +30,9 @@ func (b *Backup) writeHistories(ctx context.Context, plan *readPlan) error {
 	if len(plan.histories) == 0 {
 		return nil
 	}
+	if err := b.includeNewEntries(ctx, plan); err != nil {
+		return err
+	}
 	refusals := map[string]error{} // they are expected if the history has ended
 	for _, name := range slices.Sorted(maps.Keys(plan.histories)) {
 		if err := b.writeEntries(ctx, plan, ring.HistoryBucketPrefix+name); err != nil {
@@ -57,12 +60,31 @@ func (b *Backup) writeHistories(ctx context.Context, plan *readPlan) error {
 			plan.before = nil // the next backup must not inherit its lines
 		case refusals[name] != nil:
 			return refusals[name]
+		case current[name].Since.Before(history.Since): // a restore has completed it, perhaps after it was read
+			saved[name] = history
 		default:
 			saved[name] = current[name]
 		}
 	}
 	b.writer.SetHistories(saved)
 	return nil
+}
+
+// includeNewEntries makes an incremental backup also read the entries that were recorded while it read the keys. They are
+// in other sectors than their keys. Without them, a restored history would take those keys for deleted.
+func (b *Backup) includeNewEntries(ctx context.Context, plan *readPlan) error {
+	if len(plan.inherited) == 0 {
+		return nil
+	}
+	current := b.readDigests(ctx, plan.listed)
+	if current == nil || current.Epoch != plan.before.Epoch {
+		return b.startOver(bucketsChangedReason)
+	}
+	ok, err := b.writer.ExtendChanges(ctx, &plan.changes, &plan.before.Digests, &current.Digests)
+	if ok || err != nil {
+		return err
+	}
+	return b.startOver("too many keys have changed during the backup, or the previous one has damaged metadata")
 }
 
 // writeEntries adds the entries in a history bucket to the writer.
