@@ -191,6 +191,11 @@ func TestPastOutsideTheWindow(t *testing.T) {
 		wantRefused(kept)
 
 		a.ok("n1", "PUT", "kv/b/k?w=all", "3")
+		for _, settings := range []string{`{}`, `{"ttl":"1h"}`} {
+			assert.Equal(t, 409, a.call("n2", "PUT", "buckets/b", settings).Status, settings)
+		}
+		a.ok("n2", "PUT", "buckets/b", `{"keep_history":"2h"}`)
+		a.do("wait 10s")
 		assert.EqualValues(t, 3, a.storedEntries("b"))
 		a.ok("n1", "PATCH", "buckets/b", `{"keep_history":null}`)
 		a.do("wait 10s")

@@ -47,10 +47,19 @@ func PatchBucket(ctx context.Context, c *client.Client, bucket string, changes m
 	return do[api.BucketSettings](ctx, c, request, changes)
 }
 
-// ResetBucket resets a bucket to the default settings. It does not delete any keys.
+// ResetBucket resets a bucket to the default settings. It does not delete any keys, but discards the history.
 func ResetBucket(ctx context.Context, c *client.Client, bucket string) error {
-	request := client.Request{Method: http.MethodPut, Path: bucketsPath + "/" + url.PathEscape(bucket), Body: []byte("{}")}
-	return c.Do(ctx, request, nil)
+	put := func(body string) error {
+		return c.Do(ctx, client.Request{Method: http.MethodPut, Path: bucketsPath + "/" + url.PathEscape(bucket), Body: []byte(body)}, nil)
+	}
+	settings, err := Bucket(ctx, c, bucket)
+	if err == nil && settings.KeepHistory != "" {
+		err = put(`{"keep_history":"0s"}`) // unlike a PATCH, this keeps the history if the reset is refused
+	}
+	if err != nil {
+		return err
+	}
+	return put("{}")
 }
 
 // RestoreHistory begins or completes the restore of a bucket's history.

@@ -97,7 +97,7 @@ func TestLosingHistoryNeedsConfirmation(t *testing.T) {
 		"buckets set b --keep-history 0":    nil,
 		"buckets set b --keep-history 0 -y": {`{"keep_history":"0"}`},
 		"buckets reset b":                   nil,
-		"buckets reset b --yes":             {`{}`},
+		"buckets reset b --yes":             {`{"keep_history":"0s"}`, `{}`},
 		"delete b k l --erase":              {"true", "true"},
 	} {
 		_, stderr, code := rondo(t, f, "", split(command)...)
