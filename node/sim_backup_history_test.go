@@ -1,9 +1,11 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -284,6 +286,33 @@ func TestRestoredHistoryOutlivesTheSavedWindow(t *testing.T) {
 		p.do("wait 3m")
 		p.wantValue("n2", "kv/c/k?at="+at, `{"v":2}`)
 		p.wantPastRefused("c")
+	})
+}
+
+func TestRestoredHistoryCoversTheTimeOfTheRestore(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"10m"}`, func(t *testing.T, p *pastTest) {
+		p.put("a/k", "1")
+		p.write("k", 1)
+		saved, _ := p.backUp()
+		p.ok("n1", "DELETE", "buckets/b?drop=true", "")
+
+		var pause sync.Once
+		var beforeKeyWasRestored string
+		engine := bulk.Engine{Client: p.s.hosts[0].running().api.LocalClient(), Terms: bulk.APITerms}
+		engine.Pace = func(context.Context, time.Duration) error {
+			pause.Do(func() {
+				time.Sleep(4 * time.Minute)
+				beforeKeyWasRestored = markTime()
+			})
+			return nil
+		}
+		restore, err := engine.NewRestore(p.location, saved, bulk.RestoreOptions{})
+		require.NoError(t, err)
+		_, err = restore.Run(t.Context())
+		require.NoError(t, err)
+
+		p.do("wait 9m")
+		p.wantValue("n2", "kv/b/k?at="+beforeKeyWasRestored, `{"v":1}`)
 	})
 }
 

@@ -120,7 +120,7 @@ func (v *partitionView) findChangedKeys(names nameRange) (changed []string, err 
 		if err != nil {
 			return v.o.db.reportCorruptMetadata(err)
 		}
-		if name := past.KeyOf(entry); names.contains(name) {
+		if name := past.KeyOf(entry); names.contains(name) && v.isChange(past.ParseID(entry)) {
 			changed = append(changed, name)
 		}
 		scanned++
@@ -132,17 +132,19 @@ func (v *partitionView) findChangedKeys(names nameRange) (changed []string, err 
 	return changed, err
 }
 
+// isChange reports whether an entry shows a write in the view's interval. No client's write has ended a final state.
+func (v *partitionView) isChange(id past.ID) bool {
+	isInInterval := func(time uint64) bool { return time >= v.ChangedSince && time <= v.At }
+	return isInInterval(id.Time) || id.Kind != past.Final && isInInterval(id.Until)
+}
+
 // listedState returns the state with which listView yields a key.
 func (v *partitionView) listedState(name string) (vclock.State, error) {
 	if v.ChangedSince == 0 {
 		return vclock.Mixed, nil
 	}
 	ids, err := v.findEntries(name, past.Created, 1)
-	isInInterval := func(time uint64) bool { return time >= v.ChangedSince && time <= v.At }
-	isChange := func(id past.ID) bool { // no client's write has ended a final state
-		return isInInterval(id.Time) || id.Kind != past.Final && isInInterval(id.Until)
-	}
-	if slices.ContainsFunc(ids, isChange) {
+	if slices.ContainsFunc(ids, v.isChange) {
 		return vclock.Live, err
 	}
 	return vclock.Absent, err // a scan would doubt that a register is vclock.Deleted

@@ -102,6 +102,7 @@ func (r *Restore) writeHistory(ctx context.Context, h *historyRestore) error {
 		return err
 	}
 	reserved := uint64(listing.Histories[h.step.Bucket].Since.UnixNano())
+	keysWritten := uint64(listing.Histories[h.step.Bucket].Until.UnixNano())
 	keep, err := api.ParseDuration(h.settings.KeepHistory)
 	if err != nil {
 		return err
@@ -131,7 +132,7 @@ func (r *Restore) writeHistory(ctx context.Context, h *historyRestore) error {
 		if _, isLate := h.lateKeys[key]; isLate {
 			h.lateKeys[key] = id.Time
 		}
-		object.Key = api.Key(past.Name(key, id.AsFinal(max(id.Time, reserved))))
+		object.Key = api.Key(past.Name(key, id.AsFinal(max(id.Time, keysWritten))))
 		object.Values = []api.Value{{ContentType: vclock.TypeBytes, Data: vclock.AppendObject(nil, state)}}
 		return true
 	})
