@@ -131,7 +131,7 @@ const carryNoValues = `
 	listBuckets getBucket putBucket patchBucket deleteBucket advice
 	caCertificate whoAmI getTicket listUsers getUser addUser setUser removeUser newPassword
 	cluster clusterHealth ring cancelChange limitRing readOnly setReadOnly clearReadOnly safeToStop history events
-	recordBackup backupSecret sealUsers unsealUsers getLineage advanceLineage listBackups keepBackup deleteBackup
+	recordBackup restoreHistory backupSecret sealUsers unsealUsers getLineage advanceLineage listBackups keepBackup deleteBackup
 	listJobs getJob cancelJob openTxnLog renewTxnLog closeTxnLog
 	hints pauseHints tombstones node acceptLoss
 	home console livez readyz metrics reference openapi problem profile
@@ -142,7 +142,7 @@ const carryNoValues = `
 
 // startMaintenance lists the operations with which an admin makes the nodes move values themselves.
 // Their requests and responses carry none.
-const startMaintenance = "startBackup startRestore changeRing repair"
+const startMaintenance = "startBackup startRestore startUndo changeRing repair"
 
 func TestEveryRouteHasARow(t *testing.T) {
 	// httpapi.TestDocumentHasEveryRoute ties the document to the router.
