@@ -91,6 +91,7 @@ func (c *cluster) newRequest(node *proc.Process, user *api.User, r row, number i
 		"$key", fmt.Sprint("g/", number%c.keys),
 		"$client", strconv.Itoa(number),
 		"$new", fmt.Sprint("new/", c.bursts),
+		"$past", c.replacedAt,
 		"$token", url.QueryEscape(c.tokens[r.bucket]),
 	)
 	separator := ","

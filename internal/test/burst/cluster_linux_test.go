@@ -49,6 +49,7 @@ var bucketSettings = map[string]string{
 	"watched":   `{"n":3}`,
 	"mixed":     `{"n":3}`,
 	"feed":      `{"keep_changes":"48h"}`,
+	"past":      `{"keep_history":"48h"}`,
 	"items": `{"TableName":"items","BillingMode":"PAY_PER_REQUEST",
 		"KeySchema":[{"AttributeName":"p","KeyType":"HASH"},{"AttributeName":"s","KeyType":"RANGE"}],
 		"AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"s","AttributeType":"S"}]}`,
@@ -77,6 +78,8 @@ type cluster struct {
 	tokens    map[string]string // $token of each bucket that exists
 	probedRow string            // the last row whose request was sent alone
 	bursts    int               // makes $new unique
+
+	replacedAt string // $past
 }
 
 // newCluster prepares a cluster without starting it.
@@ -257,6 +260,10 @@ func (c *cluster) fill(t *testing.T, bucket string) {
 		c.mustSend(t, row{target: target, body: "[" + repeat(`{"put":"small/$i","value":1}`, ",", 0, 600) + "]"})
 	}
 	c.fillRange(t, bucket, 0, c.keys)
+	if bucket == "past" {
+		c.replacedAt = time.Now().UTC().Format(time.RFC3339Nano)
+		c.fillRange(t, bucket, 0, c.keys)
+	}
 }
 
 // fillRange writes the keys from g/first up to, but not including, g/end.

@@ -21,6 +21,7 @@ import (
 //	$client  a number that keeps the writes of different clients apart
 //	$new     a key that is written only while the clients are waiting
 //	$token   a resume token from before the bucket was filled
+//	$past    a time whose values have all been replaced
 //	<…$i…>   a list with an element for each stored key, as far as the request's limits allow
 type row struct {
 	name      string
@@ -79,6 +80,10 @@ var rows = []row{
 	{"watch-mixed", "watch", "mixed", "GET /v1/watch/mixed?since=$token", "", returnsValues},
 	{"feed", "watch", "feed", "GET /v1/watch/feed?since=$token", "", returnsValues},
 
+	{"history", "get", "past", "GET /v1/kv/past/$key?history=true", "", returnsValues},
+	{"past-batch", "batch", "past", "POST /v1/kv/past?at=$past", `[<{"get":"g/$i"}>]`, returnsValues},
+	{"past-list", "list", "past", "GET /v1/kv/past?limit=1000&values=true&at=$past", "", returnsValues},
+
 	{"linearizable-get", "get", "registers", "GET /v1/kv/registers/$key", "", returnsValues},
 	{"linearizable-batch", "batch", "registers", "POST /v1/kv/registers", `[<{"get":"g/$i"}>]`, returnsValues},
 	{"linearizable-list", "list", "registers", "GET /v1/kv/registers?limit=1000&values=true", "", returnsValues},
@@ -100,6 +105,7 @@ var rows = []row{
 	{"put-small", "put", "docs", "PUT /v1/kv/docs/$key", "1", deletes},
 	{"sloppy-put-small", "put", "sloppy", "PUT /v1/kv/sloppy/$key", "1", deletes},
 	{"put", "put", "docs", "PUT /v1/kv/docs/$client", "$value", 0},
+	{"put-with-history", "put", "past", "PUT /v1/kv/past/$key", "$value", 0},
 	{"batch-put", "batch", "docs", "POST /v1/kv/docs", `[<{"put":"$client/$i","value":$value}>]`, 0},
 	{"restore", "batch", "docs", "POST /v1/kv/docs?large=true", `[{"restore":"$client","values":[{"value":$value}]}]`, 0},
 	{"import", "importBucket", "docs", "POST /v1/import/docs?key_field=id", `<{"id":"$client/$i","text":$text}>`, 0},
