@@ -28,6 +28,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		documented[m[1]] = m[2] + " " + m[3]
 	}
 	c.do("PUT", c.url("n1")+"/v1/buckets/b", keepChanges)
+	c.do("PUT", c.url("n1")+"/v1/buckets/past", `{"keep_history":"1h"}`)
 	c.do("GET", c.url("n1")+"/v1/kv/b/missing", "")
 	for range 10 {
 		c.do("PUT", c.url("n1")+"/v1/kv/b/k", "1")
