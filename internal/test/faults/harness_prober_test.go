@@ -18,6 +18,7 @@ import (
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // probeTimeout is the timeout of a prober's requests. It is also sent to the node.
@@ -26,12 +27,16 @@ const probeTimeout = 2 * time.Second
 // slack is how late after its deadline a response may arrive, on a busy machine.
 const slack = time.Second
 
+// minProbes is how many requests it takes to judge availability.
+const minProbes = 20
+
 // prober runs one client per node, which continuously sends strict quorum reads and writes through
 // only that node and records each result. It measures availability as a client of a single node
 // sees it. Correctness is checked by the load.
 type prober struct {
-	t    *testing.T
-	stop func()
+	t     *testing.T
+	nodes []*proc.Process
+	stop  func()
 
 	mu   sync.Mutex
 	seen []probeResult
@@ -54,7 +59,7 @@ func (s probeResult) ok() bool { return s.Err == nil || s.Status == http.StatusN
 // watch starts a prober on the given nodes. It stops when the test ends or end is called.
 func (c *cluster) watch(nodes ...*proc.Process) *prober {
 	c.t.Helper()
-	w := &prober{t: c.t}
+	w := &prober{t: c.t, nodes: nodes}
 	var clients []*client.Client
 	for _, p := range nodes {
 		one, err := client.New(client.Config{Nodes: []string{p.URL()}, Timeout: probeTimeout})
@@ -106,6 +111,18 @@ func (w *prober) work(ctx context.Context, node string, one *client.Client) {
 			return
 		}
 	}
+}
+
+// stopAfter stops the prober after a time, or on a busy machine once it has made enough more requests for checkAvailable.
+func (w *prober) stopAfter(least time.Duration) {
+	w.t.Helper()
+	from := time.Now()
+	time.Sleep(least)
+	poll.Until(w.t, "enough requests", time.Minute, 50*time.Millisecond, func() error {
+		count := len(w.between(from, time.Now(), w.nodes...))
+		return poll.Expect(count >= minProbes, "got %d", count)
+	})
+	w.stop()
 }
 
 // between returns the requests through these nodes that started in [from, to).
@@ -162,8 +179,8 @@ func (w *prober) checkAvailable(what string, seen []probeResult) float64 {
 			failed = append(failed, "\n  "+s.String())
 		}
 	}
-	if len(seen) < 20 {
-		w.t.Errorf("%s: got %d requests, want at least 20", what, len(seen))
+	if len(seen) < minProbes {
+		w.t.Errorf("%s: got %d requests, want at least %d", what, len(seen), minProbes)
 		return 0
 	}
 	share := float64(good) / float64(len(seen))

@@ -55,8 +55,7 @@ func TestHalfOpenConnections(t *testing.T) {
 	l.note("n1 writes to all replicas again after %v more, by %d new connections", took.Round(time.Millisecond), len(n.connections(a, b)))
 	ended := time.Now()
 	n.heal()
-	c.sleep(2 * time.Second)
-	w.stop()
+	w.stopAfter(2 * time.Second)
 	w.checkAvailable("through all nodes, meanwhile", w.between(began, ended, c.nodes...))
 	l.mustPass()
 }

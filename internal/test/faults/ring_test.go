@@ -315,8 +315,7 @@ func TestWipedNodeReplaced(t *testing.T) {
 		assert.NotEmpty(t, is, "the id of %s on %s", lost.Name, p.Name)
 		assert.NotEqual(t, was, is, "the id of %s on %s", lost.Name, p.Name)
 	}
-	c.sleep(2 * time.Second)
-	w.stop()
+	w.stopAfter(2 * time.Second)
 	w.checkAvailable("through the two others", w.between(noticed, back, rest...))
 	w.checkAvailable("through all, afterwards", w.between(back, time.Now(), c.nodes...))
 	l.mustPass()
