@@ -78,34 +78,34 @@ func testHistory(c *console) {
 }
 
 func testUndo(c *console) {
-	c.api("PATCH", "/v1/buckets/prices", `{"keep_history":"1h"}`)
-	c.api("PUT", "/v1/kv/prices/tea", "3")
-	c.api("PUT", "/v1/kv/prices/jam", "4")
+	c.api("PATCH", "/v1/buckets/menu", `{"keep_history":"1h"}`)
+	c.api("PUT", "/v1/kv/menu/tea", "3")
+	c.api("PUT", "/v1/kv/menu/jam", "4")
 	since := time.Now().Add(time.Second).Truncate(time.Second) // the form takes whole seconds
 	time.Sleep(time.Until(since) + 10*time.Millisecond)
 	for _, key := range []string{"tea", "jam", "typo"} {
-		c.api("PUT", "/v1/kv/prices/"+key, "0")
+		c.api("PUT", "/v1/kv/menu/"+key, "0")
 	}
 
-	c.visit("#/data/prices")
+	c.visit("#/data/menu")
 	c.press("Undo")
 	c.fill("Since", since.Format("2006-01-02T15:04:05"))
 	c.lacks("Undo the changes")
 	c.press("Dry run")
 	c.shows("2 would be restored, 1 would be deleted")
-	c.wantStored("prices/tea", "0")
+	c.wantStored("menu/tea", "0")
 	c.inspect("undo")
 	c.fill("Key prefix", "t")
 	c.lacks("Undo the changes")
 	c.fill("Key prefix", "")
 
-	c.api("PUT", "/v1/kv/prices/jam", "5")
+	c.api("PUT", "/v1/kv/menu/jam", "5")
 	c.press("Undo the changes")
 	c.answer("Undo")
-	c.shows("Undo in bucket prices: succeeded")
-	c.wantStored("prices/tea", "3")
-	c.wantStored("prices/jam", "5")
-	c.wantStored("prices/typo")
+	c.shows("Undo in bucket menu: succeeded")
+	c.wantStored("menu/tea", "3")
+	c.wantStored("menu/jam", "5")
+	c.wantStored("menu/typo")
 	c.press("All jobs")
 	c.shows("Earlier jobs")
 	c.shows("1 restored, 1 deleted, 1 spared")
