@@ -60,9 +60,13 @@ func (a *apiTest) awaitRebuilt() {
 		if message := a.healthMessage("n1"); !strings.HasPrefix(message, "Healthy") {
 			return message
 		}
+		for _, h := range a.s.up() { // one that has just restarted may still be asking for the settings
+			if status, why := a.readiness(h.name); status != http.StatusOK {
+				return h.name + ": " + why
+			}
+		}
 		return ""
 	})
-	a.wantReady()
 }
 
 func (a *apiTest) rebuild(node string) {
