@@ -67,6 +67,7 @@ func referencePages() map[string]string {
 	s := &shell.Session{}
 	root := newRootCommand(s)
 	pages := map[string]string{"settings.md": settingsPage()}
+	shared := sharedFlags(runnableCommands(root))
 
 	var index strings.Builder
 	for _, group := range commandGroups(s) {
@@ -78,9 +79,10 @@ func referencePages() map[string]string {
 			index.WriteString(indexRow(path, topLevel))
 			commands = append(commands, runnableCommands(topLevel)...)
 		}
-		pages[path] = groupPage(group.title, commands)
+		pages[path] = groupPage(group.title, commands, shared)
 	}
-	pages["commands.md"] = fmt.Sprintf(overviewPage, generatedNotice, root.Long, examplesBlock(root), index.String(), flagTable(shell.DescribeFlags(root.PersistentFlags())))
+	globalFlags := flagTable(shell.DescribeFlags(root.PersistentFlags()))
+	pages["commands.md"] = fmt.Sprintf(overviewPage, generatedNotice, root.Long, examplesBlock(root), index.String(), globalFlags, flagTable(shared))
 	return pages
 }
 
@@ -109,19 +111,15 @@ func indexRow(path string, cmd *cobra.Command) string {
 	return fmt.Sprintf("| %s | %s | %s |\n", link(cmd.CommandPath(), cmd), cmd.Short, strings.Join(subcommands, ", "))
 }
 
-func groupPage(title string, commands []*cobra.Command) string {
+func groupPage(title string, commands []*cobra.Command, shared []shell.FlagDoc) string {
 	page := "# Commands: " + title + "\n\n" + generatedNotice + "\n" + groupIntroduction
-	shared := sharedFlags(commands)
 	for _, cmd := range commands {
 		page += commandSection(cmd, shared)
-	}
-	if len(shared) > 0 {
-		page += "\n## Shared flags\n\n" + flagTable(shared)
 	}
 	return page
 }
 
-// sharedFlags returns the flags that a page describes only once, because at least three of its
+// sharedFlags returns the flags that only the overview page describes, because at least three
 // commands have them with the same description. A name refers to one row, so if it has several
 // descriptions, only the most common one is shared.
 func sharedFlags(commands []*cobra.Command) []shell.FlagDoc {
@@ -129,6 +127,9 @@ func sharedFlags(commands []*cobra.Command) []shell.FlagDoc {
 	uses := map[shell.FlagDoc]int{}
 	mostCommon := map[string]shell.FlagDoc{}
 	for _, cmd := range commands {
+		if !cmd.HasParent() {
+			continue // its flags are the global ones
+		}
 		for _, flag := range commandFlags(cmd) {
 			uses[flag]++
 			name := flagName(flag)
@@ -216,7 +217,7 @@ func sharedFlagsParagraph(names []string) string {
 	for chunk := range slices.Chunk(names, namesPerLine) {
 		lines = append(lines, strings.Join(chunk, ", "))
 	}
-	return "[Shared flags](#shared-flags): " + strings.Join(lines, ",\n") + ".\n"
+	return "[Shared flags](../commands.md#shared-flags): " + strings.Join(lines, ",\n") + ".\n"
 }
 
 func flagTable(flags []shell.FlagDoc) string {
@@ -309,7 +310,12 @@ HTTPS.
 The password is sent to other machines only over HTTPS, unless you add ´--plain-http´.
 ´rondo verify´ also connects to the addresses that the nodes advertise. Those nodes receive the
 password only if their certificate is signed by the cluster's CA.
-`)
+
+## Shared flags
+
+Each command lists which of these flags it accepts.
+
+%s`)
 
 var settingsIntroduction = markdown(`# Node settings
 

@@ -108,7 +108,9 @@ func (s items) addTableRows(t *testing.T, kind, page string, row *regexp.Regexp)
 }
 
 func (s items) addCommands(t *testing.T, docs string) {
-	s.addFlags("rondo", string(ReadFile(t, filepath.Join(docs, "commands.md"))))
+	// The overview ends with the shared flags, which belong only to the commands that list them.
+	overview, _, _ := strings.Cut(string(ReadFile(t, filepath.Join(docs, "commands.md"))), "\n## Shared flags\n")
+	s.addFlags("rondo", overview)
 	pages, err := filepath.Glob(filepath.Join(docs, "commands", "*.md"))
 	require.NoError(t, err)
 	for _, page := range pages {
