@@ -83,6 +83,7 @@
 //	bucket_names.go             the buckets that a read quorum of every partition holds
 //	digests.go                  digests of the sectors of the ring, for incremental backups
 //	explain.go                  what each replica stores for a key
+//	write_in_order.go           linearizable writes in a bucket with history
 //	write_outcome.go            whether a linearizable write was chosen, and its result
 //	turns.go                    fairness between competing compare-and-sets
 //	txn_registers.go            locks, releases and slots, for package txn

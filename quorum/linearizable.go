@@ -25,6 +25,9 @@ type Linearizable struct {
 	heldLeases    heldLeases
 	grantedLeases grantedLeases
 
+	// accepts orders the writes of each key in buckets with history. See write_in_order.go.
+	accepts keyLocks
+
 	// lastBusyKeyWarning is when a busy key was last logged, in Unix nanoseconds.
 	lastBusyKeyWarning atomic.Int64
 

@@ -107,7 +107,7 @@ func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (
 		return vclock.Object{}, request.ContentionError(p.key)
 	}
 	object, err := p.createVersion(stored, timestampFloor)
-	if err != nil {
+	if err != nil || p.proposals.IsWriteBack {
 		return object, err
 	}
 

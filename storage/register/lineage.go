@@ -7,7 +7,7 @@ import "github.com/rondodb/rondo/storage/vclock"
 func LastChanged(object vclock.Object) vclock.Object {
 	version := object.Siblings[0]
 	meta, err := metadataOf(&version)
-	if err != nil { // whoever changes or reads the register reports that
+	if err != nil { // the next read or change of the register reports that
 		meta = metadata{}
 	}
 	if len(meta.marks) > 0 {
