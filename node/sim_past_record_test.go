@@ -176,7 +176,7 @@ func (k *pastRecord) checkChain(versions []api.PastVersion) error {
 
 // checkChanged judges whether a listing with "changed_since" has named the key.
 func (k *pastRecord) checkChanged(isNamed bool, since, until, began time.Time) error {
-	mayHaveChanged := k.bucket == bankBucket // the lock of a transaction counts
+	mayHaveChanged := false
 	for _, w := range k.writes {
 		isInside := !w.latest.Before(since) && !w.earliest.After(until)
 		if isInside && w.wasAcknowledgedBefore(began) && !isNamed {

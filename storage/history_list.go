@@ -3,7 +3,6 @@ package storage
 import (
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -19,9 +18,6 @@ const (
 	// maxSortedChanges is how many changes of a partition a page takes from the index, and sorts by name. If the
 	// interval has more, it is cheaper to examine the keys in order.
 	maxSortedChanges = 20_000
-
-	// revisionSkew is how far a transaction's revision may precede its locks, because of a slow clock.
-	revisionSkew = 4 * time.Second
 )
 
 // nameRange holds the names in [from, to). An empty to is no bound.
@@ -68,11 +64,8 @@ func (o *Objects) listView(id string, partition int, names nameRange, yield func
 	if err != nil || !names.contains(names.from) {
 		return err == nil, err
 	}
-	var locked []string
 	if v.ChangedSince != 0 {
-		locked = v.lockedKeys(names) // first, because a key that is released meanwhile then has an entry
-		changed, err := v.findChangedKeys(names)
-		changed = names.sort(append(changed, locked...))
+		changed, err := v.sortChangedKeys(names)
 		if !errors.Is(err, errStopScan) {
 			stops := func(name string) bool { return !yield(partition, name, vclock.Live) }
 			return err == nil && !slices.ContainsFunc(changed, stops), err
@@ -86,9 +79,6 @@ func (o *Objects) listView(id string, partition int, names nameRange, yield func
 		}
 		for _, name := range chunk {
 			state, err := v.listedState(name)
-			if slices.Contains(locked, name) {
-				state = vclock.Live
-			}
 			if err != nil || !yield(partition, name, state) {
 				return false, err
 			}
@@ -100,20 +90,8 @@ func (o *Objects) listView(id string, partition int, names nameRange, yield func
 	}
 }
 
-// lockedKeys returns the keys to which a transaction may owe an acknowledged write with a revision up to the view's time.
-func (v *partitionView) lockedKeys(names nameRange) (locked []string) {
-	now := v.o.db.nowNanos()
-	minAge := time.Duration(now-min(now, v.At)) - revisionSkew
-	for _, key := range v.o.OverdueLocks(minAge) {
-		if key == v.currentKey(key.Name) && names.contains(key.Name) {
-			locked = append(locked, key.Name)
-		}
-	}
-	return locked
-}
-
-// findChangedKeys returns the changed keys from the index of changes, or errStopScan if that has too many.
-func (v *partitionView) findChangedKeys(names nameRange) (changed []string, err error) {
+// sortChangedKeys returns the changed keys from the index of changes, or errStopScan if that has too many.
+func (v *partitionView) sortChangedKeys(names nameRange) (changed []string, err error) {
 	scanned := 0
 	err = v.o.db.scan(record.HistoryRange(v.partition, v.History, v.ChangedSince, v.At+1), func(dbKey, _ []byte) error {
 		_, _, entry, err := record.ParseHistoryKey(dbKey)
@@ -129,7 +107,7 @@ func (v *partitionView) findChangedKeys(names nameRange) (changed []string, err 
 		}
 		return nil
 	})
-	return changed, err
+	return names.sort(changed), err
 }
 
 // isChange reports whether an entry shows a write in the view's interval. No client's write has ended a final state.

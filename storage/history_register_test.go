@@ -96,13 +96,3 @@ func TestCollectedTombstoneVouchesForThePast(t *testing.T) {
 	assert.Equal(t, "old", stateAt(t, reader, 17))
 	assert.Equal(t, []string{"new", "-", "old"}, timeline(t, reader, 1))
 }
-
-func TestLockedKeyCountsAsChanged(t *testing.T) {
-	lock := register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3}, Unawaited: true}}
-	locked, err := register.ApplyStep(propose(t, vclock.Object{}, 1, 10, "v"), register.FirstBallot(1), 20, 0, lock)
-	require.NoError(t, err)
-	s := storeWith(t, locked)
-	partition := partitionOf(pastKey.Token, testPartitions)
-	assert.Equal(t, []string{pastKey.Name}, listChanges(t, s, partition, 20, 30))
-	assert.Empty(t, listChanges(t, s, (partition+1)%testPartitions, 20, 30))
-}

@@ -29,14 +29,14 @@ const (
 )
 
 // mayAnswerAtCommit reports whether the response to an attempt that begins now need not wait for its releases.
-// Every later request meets the locks, but indexes and change logs get the new values only at the release. This
-// node may not know of a new index or log yet, so the replicas check that again; see register.Lock.Unawaited.
+// Every later request meets the locks, but indexes, change logs and histories get the new values only at the release.
+// This node may not know of a new index or log yet, so the replicas check that again; see register.Lock.Unawaited.
 func (t *transaction) mayAnswerAtCommit() bool {
 	for _, op := range t.request.Operations {
 		if !op.Writes {
 			continue
 		}
-		if settings := t.m.config.Buckets.Get(op.Key.Bucket); settings.Index != "" || settings.KeepChanges > 0 {
+		if settings := t.m.config.Buckets.Get(op.Key.Bucket); settings.Index != "" || settings.KeepChanges > 0 || settings.KeepHistory > 0 {
 			return false
 		}
 	}
