@@ -455,6 +455,9 @@ function reset(view) {
     const detail = `This discards the settings ${list(customSettings(view))}. No key is deleted.${historyWarning}`
     if (!(await confirmed({ question, detail, action: 'Reset' }))) return
     await checkUnchanged(view)
+    if (view.stored.keep_history) {
+      await send('PUT', `/v1/buckets/${view.bucket}`, { keep_history: '0s' })
+    }
     await send('PUT', `/v1/buckets/${view.bucket}`, {})
     finishChange(
       view,

@@ -70,6 +70,14 @@ func testBucketSettings(c *console) {
 	c.shows("The bucket has the default settings.")
 	c.wantSettings("cache", defaults)
 
+	c.api("PUT", "/v1/buckets/drafts", `{"keep_history":"1h"}`)
+	c.visit("#/data/drafts?settings")
+	c.press("Reset")
+	c.answer("Reset")
+	c.shows("The bucket has the default settings.")
+	c.wantSettings("drafts", defaults)
+	c.visit("#/data/cache?settings")
+
 	c.press("Drop")
 	c.typeKeys("cach\r")
 	c.inspect("bucket-drop")
