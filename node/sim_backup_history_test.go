@@ -82,6 +82,20 @@ func (p *pastTest) mustRestore(a *apiTest, saved *backup.Backup, request api.Res
 	require.NoError(p.t, err, "%v", result.Failures)
 }
 
+// restoreWithPause restores a backup in place, and calls pause after the first page of keys.
+func (p *pastTest) restoreWithPause(saved *backup.Backup, pause func()) {
+	var once sync.Once
+	engine := bulk.Engine{Client: p.s.hosts[0].running().api.LocalClient(), Terms: bulk.APITerms}
+	engine.Pace = func(context.Context, time.Duration) error {
+		once.Do(pause)
+		return nil
+	}
+	restore, err := engine.NewRestore(p.location, saved, bulk.RestoreOptions{})
+	require.NoError(p.t, err)
+	_, err = restore.Run(p.t.Context())
+	require.NoError(p.t, err)
+}
+
 func (p *pastTest) wantPastRefused(bucket string) {
 	p.t.Helper()
 	assert.Contains(p.t, p.call("n1", "GET", "kv/"+bucket+"/k?at="+p.times[1], "").Body, api.ReasonOutsideHistory, bucket)
@@ -296,20 +310,11 @@ func TestRestoredHistoryCoversTheTimeOfTheRestore(t *testing.T) {
 		saved, _ := p.backUp()
 		p.ok("n1", "DELETE", "buckets/b?drop=true", "")
 
-		var pause sync.Once
 		var beforeKeyWasRestored string
-		engine := bulk.Engine{Client: p.s.hosts[0].running().api.LocalClient(), Terms: bulk.APITerms}
-		engine.Pace = func(context.Context, time.Duration) error {
-			pause.Do(func() {
-				time.Sleep(4 * time.Minute)
-				beforeKeyWasRestored = markTime()
-			})
-			return nil
-		}
-		restore, err := engine.NewRestore(p.location, saved, bulk.RestoreOptions{})
-		require.NoError(t, err)
-		_, err = restore.Run(t.Context())
-		require.NoError(t, err)
+		p.restoreWithPause(saved, func() {
+			time.Sleep(4 * time.Minute)
+			beforeKeyWasRestored = markTime()
+		})
 
 		p.do("wait 9m")
 		p.wantValue("n2", "kv/b/k?at="+beforeKeyWasRestored, `{"v":1}`)
@@ -412,4 +417,57 @@ func TestHistoryEntriesAreOnlyForBackups(t *testing.T) {
 			assert.Equal(t, 403, a.call("n1", "POST", "cluster/backup/history", `{"bucket":"b","id":1}`, login...).Status, grant)
 		}
 	})
+}
+
+func TestDeleteDuringRestoreStaysInTheHistory(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"10m"}`, func(t *testing.T, p *pastTest) {
+		p.write("k", 1)
+		saved, _ := p.backUp()
+		p.ok("n1", "DELETE", "buckets/b?drop=true", "")
+		p.restoreWithPause(saved, func() {
+			p.wantValue("n2", "kv/b/k", `{"v":1}`)
+			p.write("k", 0)
+			time.Sleep(5 * time.Minute)
+		})
+
+		at := markTime()
+		p.do("wait 7m") // the delete has left the window
+		p.wantValue("n2", "kv/b/k?at="+at, "404 key_not_found")
+	})
+}
+
+func TestEraseWaitsForTheRestoreOfAHistory(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"1h"}`, func(t *testing.T, p *pastTest) {
+		p.write("k", 1)
+		saved, _ := p.backUp()
+		p.ok("n1", "DELETE", "buckets/b?drop=true", "")
+		p.restoreWithPause(saved, func() {
+			assert.Contains(t, p.call("n2", "DELETE", "kv/b/k?erase=true", "").Detail, "is being restored")
+			p.wantValue("n2", "kv/b/k", `{"v":1}`)
+		})
+
+		p.ok("n2", "DELETE", "kv/b/k?erase=true", "")
+		assert.Empty(t, p.timeline("n1", "b/k", ""))
+	})
+}
+
+func TestSecondRestoreKeepsDeletes(t *testing.T) {
+	t.Parallel()
+	for name, settings := range historyTypes {
+		t.Run(name, func(t *testing.T) {
+			withPastBackups(t, settings, func(t *testing.T, p *pastTest) {
+				p.write("k", 1)
+				p.write("k", 0)
+				first, _ := p.backUp()
+				target := &pastTest{backupTest: &backupTest{apiTest: p.target(), location: newSimLocation()}, times: p.times}
+				p.mustRestore(target.apiTest, first, api.RestoreRequest{})
+				target.write("k", 2)
+				target.write("k", 3)
+
+				second, _ := target.backUp()
+				target.mustRestore(target.apiTest, second, api.RestoreRequest{Bucket: "b", As: "c"})
+				assert.Equal(t, target.pastOf(target.apiTest, "b", "k"), target.pastOf(target.apiTest, "c", "k"))
+			})
+		})
+	}
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/past"
@@ -102,7 +104,6 @@ func (r *Restore) writeHistory(ctx context.Context, h *historyRestore) error {
 		return err
 	}
 	reserved := uint64(listing.Histories[h.step.Bucket].Since.UnixNano())
-	keysWritten := uint64(listing.Histories[h.step.Bucket].Until.UnixNano())
 	keep, err := api.ParseDuration(h.settings.KeepHistory)
 	if err != nil {
 		return err
@@ -114,8 +115,7 @@ func (r *Restore) writeHistory(ctx context.Context, h *historyRestore) error {
 	h.writer = r.engine.newKeyWriter(ring.HistoryBucketPrefix+h.step.Bucket, levels, &writeStats{})
 	h.writer.ignoreReadOnly = true
 
-	entries := ring.HistoryBucketPrefix + h.source
-	err = r.writeAsEntries(ctx, h, entries, func(entry *api.Object) bool {
+	err = r.writeEntries(ctx, h, func(entry *api.Object) bool {
 		id := past.ParseID(string(entry.Key))
 		if id.Until >= lateFrom {
 			h.lateKeys[past.KeyOf(string(entry.Key))] = math.MaxUint64
@@ -126,42 +126,83 @@ func (r *Restore) writeHistory(ctx context.Context, h *historyRestore) error {
 		return err
 	}
 
-	err = r.writeAsEntries(ctx, h, h.source, func(object *api.Object) bool {
-		key := string(object.Key)
-		state, id := past.StateOf(savedState(object.Values, h.settings))
-		if _, isLate := h.lateKeys[key]; isLate {
-			h.lateKeys[key] = id.Time
-		}
-		object.Key = api.Key(past.Name(key, id.AsFinal(max(id.Time, keysWritten))))
-		object.Values = []api.Value{{ContentType: vclock.TypeBytes, Data: vclock.AppendObject(nil, state)}}
-		return true
-	})
+	err = r.writeSavedStates(ctx, h, reserved)
 	if err != nil || len(h.lateKeys) == 0 {
 		return err
 	}
 
-	return r.writeAsEntries(ctx, h, entries, func(entry *api.Object) bool {
+	return r.writeEntries(ctx, h, func(entry *api.Object) bool {
 		id := past.ParseID(string(entry.Key))
 		saved := h.lateKeys[past.KeyOf(string(entry.Key))]
 		return id.Until >= lateFrom && id.Time < saved
 	})
 }
 
-// writeAsEntries reads a bucket of the backup, and writes the objects that selects returns true for. selects may change
-// them, and runs under h.mu.
-func (r *Restore) writeAsEntries(ctx context.Context, h *historyRestore, bucket string, selects func(*api.Object) bool) error {
-	return r.readRanges(ctx, r.reader.RangesOfBucket(bucket), func(objects []api.Object) error {
-		var entries []api.Object
+// writeEntries writes the saved entries that selects returns true for. selects runs under h.mu.
+func (r *Restore) writeEntries(ctx context.Context, h *historyRestore, selects func(*api.Object) bool) error {
+	return r.writeAsEntries(ctx, h, ring.HistoryBucketPrefix+h.source, func(entries []api.Object) ([]api.Object, error) {
 		h.mu.Lock()
-		for _, object := range objects {
-			isMalformed := ring.IsHistoryBucket(bucket) && !past.IsValidName(string(object.Key))
-			if object.Bucket == bucket && (isMalformed || selects(&object)) { // nodes refuse a malformed one
-				entries = append(entries, object)
+		defer h.mu.Unlock()
+		isOmitted := func(entry api.Object) bool {
+			return past.IsValidName(string(entry.Key)) && !selects(&entry) // nodes refuse a malformed one
+		}
+		return slices.DeleteFunc(entries, isOmitted), nil
+	})
+}
+
+// writeSavedStates writes an entry for the saved state of each key, as if the restored value had replaced it. If the key
+// has changed since, it takes the time reserved, because the entry must not outlast the records of a delete.
+func (r *Restore) writeSavedStates(ctx context.Context, h *historyRestore, reserved uint64) error {
+	target := r.engine.newKeyWriter(h.step.Bucket, h.settings, &writeStats{})
+	return r.writeAsEntries(ctx, h, h.source, func(objects []api.Object) ([]api.Object, error) {
+		restoredAt, err := target.findWriteTimes(ctx, objects)
+		if err != nil {
+			return nil, err
+		}
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		for i, object := range objects {
+			key := string(object.Key)
+			state, id := past.StateOf(savedState(object.Values, h.settings))
+			if _, isLate := h.lateKeys[key]; isLate {
+				h.lateKeys[key] = id.Time
+			}
+			objects[i].Key = api.Key(past.Name(key, id.AsFinal(max(id.Time, reserved, restoredAt[object.Key]))))
+			objects[i].Values = []api.Value{{ContentType: vclock.TypeBytes, Data: vclock.AppendObject(nil, state)}}
+		}
+		return objects, nil
+	})
+}
+
+// findWriteTimes returns the timestamps of the keys that have the given values in the writer's bucket.
+func (w *keyWriter) findWriteTimes(ctx context.Context, objects []api.Object) (map[api.Key]uint64, error) {
+	wanted := map[string][]api.Value{}
+	for _, object := range objects {
+		wanted[string(object.Key)] = object.Values
+	}
+	times := map[api.Key]uint64{}
+	return times, retry(ctx, maxAttempts, func() error {
+		for current, err := range w.reader.getAll(ctx, w.client, w.bucket, slices.Collect(maps.Keys(wanted))) {
+			if err != nil && (client.IsTemporary(err) || !isKeyError(err)) {
+				return err
+			}
+			if len(current.Values) > 0 && sameVersions(wanted[string(current.Key)], current.Values, w.settings, w.now()) {
+				times[current.Key] = uint64(lastChange(current).UnixNano())
 			}
 		}
-		h.mu.Unlock()
+		return nil
+	})
+}
 
+// writeAsEntries reads a bucket of the backup in pages, and writes what convert makes of each. convert may modify its page.
+func (r *Restore) writeAsEntries(ctx context.Context, h *historyRestore, bucket string, convert func([]api.Object) ([]api.Object, error)) error {
+	return r.readRanges(ctx, r.reader.RangesOfBucket(bucket), func(objects []api.Object) error {
 		began := time.Now()
+		isForeign := func(object api.Object) bool { return object.Bucket != bucket }
+		entries, err := convert(slices.DeleteFunc(slices.Clone(objects), isForeign))
+		if err != nil {
+			return err
+		}
 		if err := h.writer.writeMissing(ctx, entries); err != nil {
 			return err
 		}

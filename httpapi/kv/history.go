@@ -109,6 +109,9 @@ func (h *Handlers) erase(c *call.Call, query *KeyQuery, options quorum.WriteOpti
 	if !isBlind || query.levels != (consistencyLevels{}) {
 		return problem.Invalid("erase=true removes all versions from all replicas: omit the context, conditions and consistency levels")
 	}
+	if h.config.Buckets.Histories()[c.BucketID].Restoring != 0 { // it could bring the values back after the erasure has expired
+		return problem.Reject(api.CodeConflict, "nothing was erased, because the history of bucket %s is being restored: repeat this once the restore has finished; if that was abandoned, raise keep_history to end it", c.Bucket)
+	}
 	_, settings := h.config.Buckets.Resolve(c.Bucket)
 	options.W = prefixDeleteOptions(settings).W
 	options.Sloppy = quorum.No

@@ -48,7 +48,7 @@ func FuzzParse(f *testing.F) {
 		}
 		view := ParseView(text)
 		assert.Equal(t, view, ParseView(view.BucketID()))
-		_, err := parseReply(vclock.Object{Siblings: []vclock.Sibling{{Metadata: []byte(text)}}}, 1)
+		_, err := parseReply(vclock.Object{Siblings: []vclock.Sibling{{Metadata: []byte(text)}}}, 1, 0)
 		assert.Equal(t, len(text) == idLen, err == nil)
 	})
 }

@@ -77,7 +77,7 @@ func (r *Reader) fetch(at uint64, count int) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return parseReply(merged, at)
+	return parseReply(merged, at, count)
 }
 
 // findWitness returns a version of a register that tells which of the states up to at were chosen. A replica

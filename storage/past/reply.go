@@ -29,8 +29,8 @@ type reply struct {
 	laterFinal vclock.Object // the first that was garbage collected after the view's time
 }
 
-// parseReply decodes the merge of the objects from NewReply, for a view at the given time.
-func parseReply(merged vclock.Object, at uint64) (r reply, err error) {
+// parseReply decodes the merge of the objects from NewReply, for a view with the given At and Count.
+func parseReply(merged vclock.Object, at uint64, count int) (r reply, err error) {
 	items, err := itemsOf(merged)
 	if err != nil {
 		return reply{}, err
@@ -63,7 +63,7 @@ func parseReply(merged vclock.Object, at uint64) (r reply, err error) {
 		r.more = 0
 	}
 	slices.SortFunc(r.states, func(a, b state) int { return vclock.CompareNewest(a.Siblings[0], b.Siblings[0]) })
-	r.addImpliedDelete(at)
+	r.addImpliedDeletes(at, count)
 	return r, nil
 }
 
@@ -84,21 +84,26 @@ func (r *reply) add(item Item, object vclock.Object) {
 	s.lastUntil = max(s.lastUntil, until)
 }
 
-// addImpliedDelete completes a history from a backup. That has no tombstones, so if the state that has replaced the
-// newest restored one is missing, it was a delete, or has expired.
-func (r *reply) addImpliedDelete(at uint64) {
-	i := slices.IndexFunc(r.states, func(s state) bool { return s.isRestored })
-	if i < 0 {
-		return
+// addImpliedDeletes completes a history from backups. Those have no tombstones, so if what has replaced a restored
+// state is missing, it was a delete, or has expired.
+func (r *reply) addImpliedDeletes(at uint64, count int) {
+	var completed []state
+	var later vclock.Clock // of the newer restored states
+	for i, s := range r.states {
+		wasReplaced := s.lastUntil > s.MaxTime() && s.lastUntil <= at
+		hasSuccessor := i > 0 && r.states[i-1].MaxTime() <= s.lastUntil
+		// Without a count, a replica leaves out a successor that a later state includes.
+		isIncluded := count == 0 && later.Contains(s.Siblings[0].Dot)
+		if s.isRestored && !s.isFinal && wasReplaced && !hasSuccessor && !isIncluded {
+			deleted := s
+			deleted.Object, _ = s.Put(s.Siblings[0].Dot.Actor, s.Clock, vclock.Sibling{Time: s.lastUntil, Tombstone: true})
+			deleted.isFinal = true
+			completed = append(completed, deleted)
+		}
+		completed = append(completed, s)
+		if s.isRestored {
+			later = later.Join(s.Clock)
+		}
 	}
-	newest := r.states[i]
-	wasReplaced := newest.lastUntil > newest.MaxTime() && newest.lastUntil <= at
-	hasSuccessor := i > 0 && r.states[i-1].MaxTime() <= newest.lastUntil
-	if newest.isFinal || !wasReplaced || hasSuccessor {
-		return
-	}
-	deleted := newest
-	deleted.Object, _ = newest.Put(newest.Siblings[0].Dot.Actor, newest.Clock, vclock.Sibling{Time: newest.lastUntil, Tombstone: true})
-	deleted.isFinal = true
-	r.states = slices.Insert(r.states, i, deleted)
+	r.states = completed
 }
