@@ -101,12 +101,20 @@ type Manager struct {
 	// options that it does not know, which would turn a narrow restore into a wide one.
 	requested atomic.Pointer[api.Job]
 
+	issued atomic.Pointer[issuedLease] // the last result of newLease
+
 	accessProblem atomic.Pointer[string] // see AccessProblem; nil before the first check
 
 	// Only Run uses these.
 	schedule  schedule
 	lastLease lease     // of the active job
 	leaseSeen time.Time // when lastLease appeared
+}
+
+// issuedLease is a lease, and a time before any other node can have seen it.
+type issuedLease struct {
+	lease
+	at time.Time
 }
 
 // New returns a manager, and registers its handlers.
@@ -283,7 +291,9 @@ func (m *Manager) newRecord(kind api.JobKind, caller Caller) *record {
 }
 
 func (m *Manager) newLease() lease {
-	return lease{Node: m.config.Self, Manager: m.id, Renewal: rand.Text()}
+	issued := issuedLease{lease{Node: m.config.Self, Manager: m.id, Renewal: rand.Text()}, time.Now()}
+	m.issued.Store(&issued)
+	return issued.lease
 }
 
 func (m *Manager) now() time.Time { return m.config.Now().UTC().Truncate(time.Millisecond) }

@@ -18,7 +18,7 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// awaitInterval is how often Await looks at the state.
+// awaitInterval is the longest time between two looks of Await at the state.
 const awaitInterval = 100 * time.Millisecond
 
 // progressMethod asks a runner for the progress of the job with an ID.
@@ -266,6 +266,7 @@ func (m *Manager) Jobs(ctx context.Context) ([]api.Job, error) {
 func (m *Manager) Await(ctx context.Context, id string, wait time.Duration) (api.Job, error) {
 	waitCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+	began := time.Now()
 	for {
 		s, err := m.state()
 		if err != nil {
@@ -280,7 +281,8 @@ func (m *Manager) Await(ctx context.Context, id string, wait time.Duration) (api
 			m.config.Agreement.AwaitLayoutPropagation(ctx)
 			return job.Job, nil
 		}
-		if pacing.Sleep(waitCtx, awaitInterval) != nil {
+		pause := min(time.Millisecond+time.Since(began)/32, awaitInterval) // a short job is not reported late
+		if pacing.Sleep(waitCtx, pause) != nil {
 			return m.withProgress(ctx, job), nil
 		}
 	}

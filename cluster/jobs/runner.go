@@ -55,7 +55,9 @@ func (m *Manager) run(ctx context.Context, job *record) error {
 	r := &runner{manager: m, job: *job}
 	// The lease may be old, because this process could have been paused since it was granted.
 	renewed := time.Now()
-	if err := r.renew(ctx); err != nil {
+	if issued := m.issued.Load(); issued.lease == job.Lease && time.Since(issued.at) < pollInterval {
+		renewed = issued.at
+	} else if err := r.renew(ctx); err != nil {
 		return err
 	}
 	m.runner.Store(r)
