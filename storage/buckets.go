@@ -53,9 +53,27 @@ func hasListingEntry(reader dbReader, partition int, bucket string) (bool, error
 }
 
 // Buckets returns the sorted names of at most limit buckets of which this store holds or has held
-// keys. It reads one key per bucket and partition.
+// keys. While the keys are being counted after a start, it reads one per bucket and partition.
 func (l *ListingIndex) Buckets(limit int) ([]string, error) {
-	return l.buckets(context.Background(), limit)
+	counts, err := l.KeyCounts()
+	if err != nil {
+		return l.buckets(context.Background(), limit)
+	}
+	if !l.db.refs.acquire() {
+		return nil, ErrClosed
+	}
+	defer l.db.refs.release()
+
+	names, err := l.bucketsThatHadKeys(limit)
+	if err != nil {
+		return nil, err
+	}
+	for bucket := range counts {
+		if len(names) < limit {
+			names[bucket] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(names)), nil
 }
 
 // BucketsWithValues returns all buckets in which a key has a value, in no order. While the keys are
@@ -75,19 +93,10 @@ func (l *ListingIndex) buckets(ctx context.Context, limit int) ([]string, error)
 	}
 	defer l.db.refs.release()
 
-	names := map[string]bool{}
-	hadKeysPrefix := record.MetadataKey(record.MetaHadKeys)
-	err := l.db.scanMetadata(record.MetaHadKeys, func(dbKey, _ []byte) error {
-		if len(names) >= limit {
-			return errStopScan
-		}
-		names[string(dbKey[len(hadKeysPrefix):])] = true
-		return nil
-	})
-	if ignoreStopScan(err) != nil {
-		return nil, fmt.Errorf("list buckets: %w", err)
+	names, err := l.bucketsThatHadKeys(limit)
+	if err != nil {
+		return nil, err
 	}
-
 	for rest := record.KeySpaceRange(record.SpaceListing); len(names) < limit; {
 		dbKey, err := l.db.firstKey(rest)
 		if err != nil {
@@ -107,6 +116,23 @@ func (l *ListingIndex) buckets(ctx context.Context, limit int) ([]string, error)
 		rest.Start = record.ListingKeyAfterBucket(partition, bucket)
 	}
 	return slices.Sorted(maps.Keys(names)), nil
+}
+
+// bucketsThatHadKeys returns at most limit buckets with a record.MetaHadKeys.
+func (l *ListingIndex) bucketsThatHadKeys(limit int) (map[string]bool, error) {
+	names := map[string]bool{}
+	hadKeysPrefix := record.MetadataKey(record.MetaHadKeys)
+	err := l.db.scanMetadata(record.MetaHadKeys, func(dbKey, _ []byte) error {
+		if len(names) >= limit {
+			return errStopScan
+		}
+		names[string(dbKey[len(hadKeysPrefix):])] = true
+		return nil
+	})
+	if ignoreStopScan(err) != nil {
+		return nil, fmt.Errorf("list buckets: %w", err)
+	}
+	return names, nil
 }
 
 // KeyCounts returns, for each non-empty bucket, the number of its keys that have a value. Expired values

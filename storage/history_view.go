@@ -167,7 +167,7 @@ func (v *partitionView) selectEntries(name string) ([]past.ID, error) {
 }
 
 // findEntries returns, from each section of a key from a kind on, the entries with the newest count times up to the
-// view's. For a register, it also returns the first past.Final after that. It takes one seek for each section.
+// view's. For a register, it also returns the first past.Final after that. It takes at most two seeks for each section.
 func (v *partitionView) findEntries(name string, from past.Kind, count int) (ids []past.ID, err error) {
 	prefix := slices.Clip(record.AppendListingKey(nil, v.partition, v.History, past.Prefix(name)))
 	iter := v.o.db.NewIterator(util.BytesPrefix(prefix), nil)
@@ -183,7 +183,7 @@ func (v *partitionView) findEntries(name string, from past.Kind, count int) (ids
 			continue
 		}
 		if id.Time > v.At {
-			found = iter.Seek(id.SectionAt(v.At).Append(prefix))
+			found = skipTo(iter, id.SectionAt(v.At).Append(prefix))
 			continue
 		}
 
@@ -194,7 +194,7 @@ func (v *partitionView) findEntries(name string, from past.Kind, count int) (ids
 		}
 		previous = id
 		if times > count {
-			found = iter.Seek(id.SectionEnd().Append(prefix))
+			found = skipTo(iter, id.SectionEnd().Append(prefix))
 			continue
 		}
 		ids = append(ids, id)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -70,6 +71,21 @@ func readUntilReleased(reader dbReader, keys scanRange, options *opt.ReadOptions
 		dbKey, value, ok = step(next)
 	}
 	return lastKey, err
+}
+
+// skipTo is iter.Seek for a key after the current one. It first tries some steps, because a seek reads a block of
+// every level again.
+func skipTo(iter iterator.Iterator, dbKey []byte) (found bool) {
+	const maxSteps = 32
+	for range maxSteps {
+		if !iter.Next() {
+			return false
+		}
+		if bytes.Compare(iter.Key(), dbKey) >= 0 {
+			return true
+		}
+	}
+	return iter.Seek(dbKey)
 }
 
 // firstKey returns the smallest database key in a range, or nil if there is none.
