@@ -471,3 +471,22 @@ func TestSecondRestoreKeepsDeletes(t *testing.T) {
 		})
 	}
 }
+
+func TestOverwriteDuringRestoreKeepsTheSavedState(t *testing.T) {
+	withPastBackups(t, `{"keep_history":"10m"}`, func(t *testing.T, p *pastTest) {
+		p.put("a/k", "1")
+		p.write("k", 1)
+		saved, _ := p.backUp()
+		p.ok("n1", "DELETE", "buckets/b?drop=true", "")
+
+		var beforeKeyWasRestored string
+		p.restoreWithPause(saved, func() {
+			time.Sleep(4 * time.Minute)
+			beforeKeyWasRestored = markTime()
+			p.write("k", 2)
+		})
+
+		p.do("wait 9m")
+		p.wantValue("n2", "kv/b/k?at="+beforeKeyWasRestored, `{"v":1}`)
+	})
+}

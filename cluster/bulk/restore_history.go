@@ -150,12 +150,12 @@ func (r *Restore) writeEntries(ctx context.Context, h *historyRestore, selects f
 	})
 }
 
-// writeSavedStates writes an entry for the saved state of each key, as if the restored value had replaced it. If the key
-// has changed since, it takes the time reserved, because the entry must not outlast the records of a delete.
+// writeSavedStates writes an entry for the saved state of each key, as if the first write since the time reserved had
+// replaced it. An entry that was kept longer could outlast the records of a delete.
 func (r *Restore) writeSavedStates(ctx context.Context, h *historyRestore, reserved uint64) error {
 	target := r.engine.newKeyWriter(h.step.Bucket, h.settings, &writeStats{})
 	return r.writeAsEntries(ctx, h, h.source, func(objects []api.Object) ([]api.Object, error) {
-		restoredAt, err := target.findWriteTimes(ctx, objects)
+		restoredAt, err := target.findFirstWrites(ctx, objects, reserved)
 		if err != nil {
 			return nil, err
 		}
@@ -174,20 +174,37 @@ func (r *Restore) writeSavedStates(ctx context.Context, h *historyRestore, reser
 	})
 }
 
-// findWriteTimes returns the timestamps of the keys that have the given values in the writer's bucket.
-func (w *keyWriter) findWriteTimes(ctx context.Context, objects []api.Object) (map[api.Key]uint64, error) {
+// findFirstWrites returns the timestamps of the first writes to restored keys since a time.
+func (w *keyWriter) findFirstWrites(ctx context.Context, restored []api.Object, since uint64) (map[api.Key]uint64, error) {
 	wanted := map[string][]api.Value{}
-	for _, object := range objects {
+	for _, object := range restored {
 		wanted[string(object.Key)] = object.Values
 	}
 	times := map[api.Key]uint64{}
+	record := func(key api.Key, modified time.Time) {
+		if !modified.Before(time.Unix(0, int64(since))) {
+			times[key] = uint64(modified.UnixNano())
+		}
+	}
 	return times, retry(ctx, maxAttempts, func() error {
+		var changed []string
 		for current, err := range w.reader.getAll(ctx, w.client, w.bucket, slices.Collect(maps.Keys(wanted))) {
-			if err != nil && (client.IsTemporary(err) || !isKeyError(err)) {
+			switch {
+			case err != nil && (client.IsTemporary(err) || !isKeyError(err)):
 				return err
+			case err != nil: // the restore has reported the key
+			case sameVersions(unexpiredVersions(wanted[string(current.Key)], w.now()), current.Values, w.settings, w.now()):
+				record(current.Key, lastChange(current))
+			default:
+				changed = append(changed, string(current.Key))
 			}
-			if len(current.Values) > 0 && sameVersions(wanted[string(current.Key)], current.Values, w.settings, w.now()) {
-				times[current.Key] = uint64(lastChange(current).UnixNano())
+		}
+		for _, key := range changed {
+			for version, err := range w.clientAt(time.Time{}).History(ctx, w.bucket, key) { // newest first
+				if err != nil {
+					return err
+				}
+				record(api.Key(key), version.Modified)
 			}
 		}
 		return nil
