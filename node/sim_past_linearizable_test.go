@@ -14,34 +14,118 @@ import (
 
 const linearizableWithHistory = `{"keep_history":"1h","consistency":"linearizable"}`
 
+// withLostWrite writes 1 to a key, and then 2, which only its leader n1 receives. Repair is held back.
+func withLostWrite(t *testing.T, settings, timeout string, test func(a *apiTest, key, idempotencyKey string)) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.s.repair.held = new(atomic.Bool)
+		a.do("cluster 3")
+		a.createBucket("b", settings)
+		key := "b/" + a.keyOf("b", "n1")
+		a.ok("n1", http.MethodPut, "kv/"+key, "1")
+		a.do("backlog", "slow n1 50ms for 20ms")
+
+		id := uuidAt(time.Now())
+		var lost sync.WaitGroup
+		defer lost.Wait()
+		lost.Go(func() { a.call("n1", http.MethodPut, "kv/"+key+"?timeout="+timeout, "2", "Idempotency-Key", id) })
+		a.do("wait 25ms", "reset n1 n2", "reset n1 n3")
+		test(a, key, id)
+	})
+}
+
 // A write that only its leader has received takes effect together with the next one. The other replicas must record it too.
 func TestPastHasWritesThatOnlyTheLeaderHad(t *testing.T) {
 	t.Parallel()
 	timeouts := map[string]string{"lost during its request": "1s", "lost after its request": "10ms"}
 	for name, timeout := range timeouts {
 		t.Run(name, func(t *testing.T) {
-			withAPI(t, nil, func(t *testing.T, a *apiTest) {
-				a.s.repair.held = new(atomic.Bool)
-				a.do("cluster 3")
-				a.createBucket("b", linearizableWithHistory)
-				key := "b/" + a.keyOf("b", "n1")
-				a.ok("n1", http.MethodPut, "kv/"+key, "1")
-				a.do("backlog", "slow n1 50ms for 20ms")
-
-				id := uuidAt(time.Now())
-				var lost sync.WaitGroup
-				lost.Go(func() { a.call("n1", http.MethodPut, "kv/"+key+"?timeout="+timeout, "2", "Idempotency-Key", id) })
-				a.do("wait 25ms", "reset n1 n2", "reset n1 n3")
+			withLostWrite(t, linearizableWithHistory, timeout, func(a *apiTest, key, idempotencyKey string) {
 				a.ok("n1", http.MethodPut, "kv/"+key, "3")
-				lost.Wait()
-				a.ok("n1", http.MethodPut, "kv/"+key, "2", "Idempotency-Key", id)
+				a.ok("n1", http.MethodPut, "kv/"+key, "2", "Idempotency-Key", idempotencyKey)
 				a.wantValue("n2", "kv/"+key, "3")
 
 				a.do("crash n1", "wait 10s")
-				assert.Equal(t, []string{"3", "2", "1"}, a.timeline("n2", key, ""))
+				assert.Equal(a.t, []string{"3", "2", "1"}, a.timeline("n2", key, ""))
 			})
 		})
 	}
+	t.Run("lost before the history", func(t *testing.T) {
+		withLostWrite(t, linearizableSettings, "10ms", func(a *apiTest, key, _ string) {
+			a.ok("n1", http.MethodPatch, "buckets/b", `{"keep_history":"1h"}`)
+			at := markTime()
+			a.ok("n1", http.MethodPut, "kv/"+key, "3")
+
+			a.do("crash n1", "wait 10s")
+			a.wantValue("n2", "kv/"+key+"?at="+at, "2")
+		})
+	})
+}
+
+// withDistantKey runs a test with the path of a key that has history, on nodes with the given round trip. n1 leads it.
+func withDistantKey(t *testing.T, roundTrip time.Duration, test func(t *testing.T, a *apiTest, path string)) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.s.normalCaches = true
+		a.do("cluster 3")
+		a.createBucket("b", linearizableWithHistory)
+		a.createBucket("other", linearizableSettings)
+		path := "kv/b/" + a.keyOf("b", "n1")
+		a.ok("n1", http.MethodPut, path, "0")
+		for _, node := range nodeNames(3) {
+			a.s.delayPeers(node, roundTrip/4)
+		}
+		test(t, a, path)
+	})
+}
+
+func TestHotKeyWithHistorySurvivesClientsThatHangUp(t *testing.T) {
+	t.Parallel()
+	for name, nodes := range map[string][]string{"leader": {"n1"}, "followers": {"n2", "n3"}, "all": nodeNames(3)} {
+		t.Run(name, func(t *testing.T) {
+			withDistantKey(t, 40*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
+				impatient := *a
+				impatient.http = &http.Client{Transport: a.http.Transport, Timeout: time.Second}
+				send := func(i int) bool {
+					return impatient.call(nodes[i%len(nodes)], http.MethodPut, path, "1").Status == http.StatusOK
+				}
+				best := busyBestRate(t, send, time.Second, 3)
+				load := startBusyLoad(t, 64, send)
+				defer load.stop()
+				rate := load.rate(3*time.Second, 3*time.Second)
+				t.Logf("%.1f writes per second, against %.1f at best", rate, best)
+				assert.GreaterOrEqual(t, rate, busyMinShare*best)
+			})
+		})
+	}
+}
+
+func TestHotKeyWithHistoryDelaysNoOtherKey(t *testing.T) {
+	withDistantKey(t, 40*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
+		other := "kv/other/" + a.keyOf("other", "n1")
+		a.ok("n2", http.MethodPut, other, "1")
+		load := startBusyLoad(t, 400, func(i int) bool {
+			return a.call(fmt.Sprint("n", 2+i%2), http.MethodPut, path, "1").Status == http.StatusOK
+		})
+		defer load.stop()
+		time.Sleep(200 * time.Millisecond)
+		for range 5 {
+			began := time.Now()
+			a.ok("n2", http.MethodPut, other, "1")
+			assert.Less(t, time.Since(began), 500*time.Millisecond)
+		}
+	})
+}
+
+func TestAbandonedWriteWithHistoryDelaysNoOther(t *testing.T) {
+	withDistantKey(t, 4*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
+		for range 10 {
+			a.do("hang-disk n1 for 20ms")
+			a.call("n1", http.MethodPut, path+"?timeout=10ms", "1")
+			time.Sleep(15 * time.Millisecond)
+			began := time.Now()
+			a.ok("n1", http.MethodPut, path, "2")
+			assert.Less(t, time.Since(began), 100*time.Millisecond)
+		}
+	})
 }
 
 func TestPastKeepsUpWithAHotKey(t *testing.T) {

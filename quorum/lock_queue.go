@@ -33,6 +33,7 @@ type lockWaiter struct {
 	user   string // see request.WithUser
 	size   int    // of the value that it writes, in bytes
 	isRead bool
+	since  time.Time
 
 	// priority is the lock that a transaction wants. For any other request, only Began is set.
 	priority register.Lock
@@ -68,6 +69,9 @@ type keyQueue struct {
 	writers waiterList // locks, turns and writes
 	readers waiterList // wait only for the current holder
 	turn    Turn       // the one that holds the key, or zero
+
+	// patience is how long the last waiter that has hung up had waited, or 0.
+	patience time.Duration
 }
 
 func (k *keyQueue) listFor(w *lockWaiter) *waiterList {
@@ -191,6 +195,22 @@ func (q *lockQueues) leave(w *lockWaiter) {
 func (q *lockQueues) isFirst(w *lockWaiter) (isFirst bool) {
 	q.ifBusy(w.key, func(queue *keyQueue) { isFirst = slices.Index(*queue.listFor(w), w) == 0 })
 	return isFirst
+}
+
+// recordGivingUp notes that the client of a waiter has hung up.
+func (q *lockQueues) recordGivingUp(w *lockWaiter) {
+	q.ifBusy(w.key, func(queue *keyQueue) { queue.patience = time.Since(w.since) })
+}
+
+// isLikelyToGiveUp reports whether a write should leave the key to those behind it. Where each write takes a round trip
+// and clients hang up, each would otherwise get its turn just as its client leaves.
+func (q *lockQueues) isLikelyToGiveUp(w *lockWaiter) (isLikely bool) {
+	const minPatience = 500 * time.Millisecond // so that one hasty client does not get the others refused
+	q.ifBusy(w.key, func(queue *keyQueue) {
+		isOverloaded := queue.patience != 0 && len(queue.writers) > 1
+		isLikely = isOverloaded && !w.isRead && !w.isTransaction() && time.Since(w.since) > max(queue.patience, minPatience)/4
+	})
+	return isLikely
 }
 
 func (q *lockQueues) countWriters(key ring.Key) (count int) {

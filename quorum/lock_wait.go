@@ -58,14 +58,19 @@ func (l *Linearizable) LockWaiters() int { return int(l.lockQueues.waiters.Load(
 // proposeWhenUnlocked is runPaxosRound, but waits while the key is held or older requests wait for it.
 func (p *proposer) proposeWhenUnlocked(ctx context.Context) (api.Receipt, *request.Error) {
 	queues := p.c.linearizable.lockQueues
-	hasTurn := p.options.register.turn != 0 && queues.activeTurn(p.key) == p.options.register.turn
-	if hasTurn || !p.options.register.competesForKey() || queues.countWriters(p.key) == 0 {
+	if p.skipsQueue() || queues.countWriters(p.key) == 0 {
 		receipt, e := p.tryPropose(ctx)
 		if !isKeyBusy(e) {
 			return receipt, e
 		}
 	}
 	return p.waitAndPropose(ctx)
+}
+
+// skipsQueue reports whether the request goes before the writes that wait for its key.
+func (p *proposer) skipsQueue() bool {
+	turn := p.options.register.turn
+	return !p.options.register.competesForKey() || turn != 0 && p.c.linearizable.lockQueues.activeTurn(p.key) == turn
 }
 
 // competesForKey is false for reads, and for releases and the barrier that ends a turn.
@@ -107,7 +112,7 @@ func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (
 		return vclock.Object{}, request.ContentionError(p.key)
 	}
 	object, err := p.createVersion(stored, timestampFloor)
-	if err != nil || p.proposals.IsWriteBack {
+	if err != nil || p.proposals.IsWriteBack() {
 		return object, err
 	}
 
@@ -164,6 +169,9 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 	resolver := lockResolver{c: c, key: p.key}
 	for ctx.Err() == nil && !p.isAbandoned() && !c.tasks.closed.Load() {
 		if c.linearizable.lockQueues.isFirst(waiter) && waiter.answer.Load() == nil {
+			if p.keepsHistory() && c.linearizable.lockQueues.isLikelyToGiveUp(waiter) {
+				break
+			}
 			receipt, e := p.tryProposeAgain(ctx)
 			if !isKeyBusy(e) {
 				return receipt, e
@@ -183,6 +191,9 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 		waiter.wake.Wait(ctx, min(timeLeft, lockPollInterval))
 	}
 
+	if errors.Is(ctx.Err(), context.Canceled) || p.isAbandoned() {
+		c.linearizable.lockQueues.recordGivingUp(waiter)
+	}
 	e := request.ContentionError(p.key)
 	if c.tasks.closed.Load() {
 		e.Retry = request.RetryOnOtherOwner
@@ -215,6 +226,7 @@ func (p *proposer) newLockWaiter(ctx context.Context) *lockWaiter {
 		user:   request.UserOf(ctx),
 		size:   len(p.version.Value.Bytes),
 		isRead: !p.options.register.competesForKey(), // a release never waits
+		since:  time.Now(),
 		wake:   pacing.NewSignal(),
 	}
 	if p.options.register.locksKey() {

@@ -147,7 +147,9 @@ func (p *proposer) prepareWithForwarder(ctx context.Context) bool {
 	}
 	p.c.linearizable.ballots.confirmMajority(p.target.replicaGroup(), promise)
 	p.proposals.Prepared = &stored
-	p.proposals.IsUnanimous = counterOf(stored) == offer.counter
+	if counterOf(stored) == offer.counter {
+		p.proposals.OnMajority = register.LastChange(stored)
+	}
 	return true
 }
 
@@ -161,7 +163,7 @@ func (p *proposer) involveForwarder(f *fanOut, object vclock.Object) {
 	f.forwarder = p.forwarder
 	// Sending the object twice lets both disks sync it at the same time. A transaction saves the work instead,
 	// unless other writes are waiting for its key, or acceptInOrder for the vote.
-	mayOmit := p.options.register.step != nil && !p.target.isMultiRegion() && !p.proposals.KeepsHistory
+	mayOmit := p.options.register.step != nil && !p.target.isMultiRegion() && !p.keepsHistory()
 	if mayOmit && p.c.linearizable.lockQueues.countWriters(p.key) == 0 {
 		f.omitted = f.forwarder
 	}

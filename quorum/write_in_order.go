@@ -17,10 +17,10 @@ import (
 //
 //   - The accept phases of a key run one at a time, each until a majority has its version.
 //   - A leader gives up its ballot after one that falls short, so every version under its current ballot is chosen.
-//   - It writes back a version from an earlier ballot before it changes it, unless a majority has reported that change.
+//   - It writes back a version from an earlier ballot, or from before the history, before it changes it, unless a
+//     majority has reported that change.
 
-// lateVoteWait is how long a key stays held for votes that the request has not waited for.
-const lateVoteWait = time.Second
+func (p *proposer) keepsHistory() bool { return p.target.bucket.KeepHistory != 0 }
 
 // acceptInOrder is accept for a bucket with history.
 func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Error) {
@@ -38,14 +38,16 @@ func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Err
 		return api.Receipt{}, e
 	}
 
+	p.proposals.HistorySince = max(1, p.c.config.Buckets.Histories()[p.key.Bucket].Since)
 	receipt, e := p.accept(ctx)
-	if e == nil && p.proposals.IsWriteBack {
+	for e == nil && p.proposals.IsWriteBack() {
+		p.proposals.OnMajority = p.proposals.WriteBack
 		receipt, e = p.accept(ctx)
 	}
 
 	finish := func(isChosen bool) {
 		if !isChosen {
-			l.ballots.recordPreemption(group, promise)
+			l.ballots.retire(group, promise)
 		}
 		unlock()
 	}
@@ -63,11 +65,16 @@ func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Err
 	return receipt, e
 }
 
-// lockAccepts waits until no other accept phase of the key is open. Releases and reads wait until their deadlines.
+// lockAccepts waits until no other accept phase of the key is open. Of the writes that queue for it, only the first
+// waits here. The others fail as if the key were locked, and so join that queue, which has limits and leases.
 func (p *proposer) lockAccepts(ctx context.Context) (unlock func(), _ *request.Error) {
-	if p.options.register.competesForKey() && !p.options.register.waitUntil.IsZero() {
+	if !p.skipsQueue() {
+		waitUntil := time.Now()
+		if p.waiter != nil && p.waiter.isWaiting() {
+			waitUntil = p.options.register.waitUntil
+		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, p.options.register.waitUntil)
+		ctx, cancel = context.WithDeadline(ctx, waitUntil)
 		defer cancel()
 	}
 	unlock, ok := p.c.linearizable.accepts.lock(ctx, p.key)
@@ -77,9 +84,9 @@ func (p *proposer) lockAccepts(ctx context.Context) (unlock func(), _ *request.E
 	return unlock, nil
 }
 
-// awaitLateVotes reports whether a round that its request has left reaches a quorum within lateVoteWait.
+// awaitLateVotes reports whether a round that its request has left reaches a quorum before its messages time out.
 func (f *fanOut) awaitLateVotes() bool {
-	timeout := f.c.startTimer(lateVoteWait)
+	timeout := f.c.startTimer(time.Until(f.deadline))
 	defer f.c.stopTimer(timeout)
 	for f.tally.Verdict() == tally.Pending {
 		select {
