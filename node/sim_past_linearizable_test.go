@@ -20,6 +20,7 @@ func withLostWrite(t *testing.T, settings, timeout string, test func(a *apiTest,
 		a.s.repair.held = new(atomic.Bool)
 		a.do("cluster 3")
 		a.createBucket("b", settings)
+		a.do("wait 5s", "clock n1 +1s")
 		key := "b/" + a.keyOf("b", "n1")
 		a.ok("n1", http.MethodPut, "kv/"+key, "1")
 		a.do("backlog", "slow n1 50ms for 20ms")
@@ -51,12 +52,11 @@ func TestPastHasWritesThatOnlyTheLeaderHad(t *testing.T) {
 	}
 	t.Run("lost before the history", func(t *testing.T) {
 		withLostWrite(t, linearizableSettings, "10ms", func(a *apiTest, key, _ string) {
-			a.ok("n1", http.MethodPatch, "buckets/b", `{"keep_history":"1h"}`)
-			at := markTime()
+			a.ok("n2", http.MethodPatch, "buckets/b", `{"keep_history":"1h"}`)
 			a.ok("n1", http.MethodPut, "kv/"+key, "3")
 
 			a.do("crash n1", "wait 10s")
-			a.wantValue("n2", "kv/"+key+"?at="+at, "2")
+			assert.Contains(a.t, a.timeline("n2", key, ""), "2")
 		})
 	})
 }
@@ -68,6 +68,7 @@ func withDistantKey(t *testing.T, roundTrip time.Duration, test func(t *testing.
 		a.do("cluster 3")
 		a.createBucket("b", linearizableWithHistory)
 		a.createBucket("other", linearizableSettings)
+		a.do("wait 5s") // writes just after the start of a history are written back
 		path := "kv/b/" + a.keyOf("b", "n1")
 		a.ok("n1", http.MethodPut, path, "0")
 		for _, node := range nodeNames(3) {
@@ -112,6 +113,33 @@ func TestHotKeyWithHistoryDelaysNoOtherKey(t *testing.T) {
 			a.ok("n2", http.MethodPut, other, "1")
 			assert.Less(t, time.Since(began), 500*time.Millisecond)
 		}
+	})
+}
+
+func TestHotKeyWithHistoryIgnoresOneHangUp(t *testing.T) {
+	withDistantKey(t, 40*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
+		load := startBusyLoad(t, 16, func(i int) bool { return a.call(a.busyNode(i), http.MethodPut, path, "1").Status == http.StatusOK })
+		time.Sleep(time.Second)
+		hasty := *a
+		hasty.http = &http.Client{Transport: a.http.Transport, Timeout: 50 * time.Millisecond}
+		assert.Zero(t, hasty.call("n1", http.MethodPut, path, "1").Status)
+		time.Sleep(3 * time.Second)
+		load.stop()
+		assert.Zero(t, load.failures)
+	})
+}
+
+func TestHotKeyWithHistoryChecksConditionsInParallel(t *testing.T) {
+	withDistantKey(t, 40*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
+		began := time.Now()
+		var contenders sync.WaitGroup
+		for i := range 100 {
+			contenders.Go(func() {
+				assert.Equal(t, http.StatusPreconditionFailed, a.call(a.busyNode(i), http.MethodPut, path, "1", "If-None-Match", "*").Status)
+			})
+		}
+		contenders.Wait()
+		assert.Less(t, time.Since(began), 500*time.Millisecond)
 	})
 }
 
@@ -170,6 +198,7 @@ func TestHistoryAddsNoRoundTrips(t *testing.T) {
 				means := map[string][]float64{}
 				for _, keep := range []string{"0s", "1h"} {
 					a.ok("n1", http.MethodPut, "buckets/"+keep, fmt.Sprintf(`{%s,"keep_history":%q,"group":"/"}`, settings, keep))
+					a.do("wait 5s")
 					for range 3 { // insert, and overwrite twice
 						means[keep] = append(means[keep], m.meanTrips(func(m *meanTest, i int) {
 							m.ok(m.nodeFor(i+len(means[keep])), http.MethodPut, fmt.Sprintf("kv/%s/%d/%d", keep, i%tripGroups, i), "1")

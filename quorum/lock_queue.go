@@ -53,6 +53,7 @@ type chosenVersion struct {
 }
 
 func (w *lockWaiter) isTransaction() bool { return w.priority.Txn != register.TxnID{} }
+func (w *lockWaiter) isSingleWrite() bool { return !w.isRead && !w.isTransaction() }
 func (w *lockWaiter) isWaiting() bool     { return !w.hasLeft.Load() }
 
 // waiterList has the oldest waiter first. Only that one looks at the key.
@@ -70,8 +71,22 @@ type keyQueue struct {
 	readers waiterList // wait only for the current holder
 	turn    Turn       // the one that holds the key, or zero
 
-	// patience is how long the last waiter that has hung up had waited, or 0.
-	patience time.Duration
+	hangUps hangUps
+}
+
+// hangUps describes the recent writes whose clients have left while they were waiting for a key.
+type hangUps struct {
+	count    int
+	lastAt   time.Time
+	patience time.Duration // how long the last one had waited
+}
+
+// countRecent returns the count, which starts again after a pause.
+func (h *hangUps) countRecent() int {
+	if time.Since(h.lastAt) > 2*time.Second {
+		return 0
+	}
+	return h.count
 }
 
 func (k *keyQueue) listFor(w *lockWaiter) *waiterList {
@@ -197,18 +212,27 @@ func (q *lockQueues) isFirst(w *lockWaiter) (isFirst bool) {
 	return isFirst
 }
 
-// recordGivingUp notes that the client of a waiter has hung up.
-func (q *lockQueues) recordGivingUp(w *lockWaiter) {
-	q.ifBusy(w.key, func(queue *keyQueue) { queue.patience = time.Since(w.since) })
+// recordHangUp notes that the client of a waiter has left.
+func (q *lockQueues) recordHangUp(w *lockWaiter) {
+	if !w.isSingleWrite() {
+		return
+	}
+	q.ifBusy(w.key, func(queue *keyQueue) {
+		queue.hangUps = hangUps{count: queue.hangUps.countRecent() + 1, lastAt: time.Now(), patience: time.Since(w.since)}
+	})
 }
 
-// isLikelyToGiveUp reports whether a write should leave the key to those behind it. Where each write takes a round trip
+// isLikelyToHangUp reports whether a write should leave the key to those behind it. Where each write takes a round trip
 // and clients hang up, each would otherwise get its turn just as its client leaves.
-func (q *lockQueues) isLikelyToGiveUp(w *lockWaiter) (isLikely bool) {
-	const minPatience = 500 * time.Millisecond // so that one hasty client does not get the others refused
+func (q *lockQueues) isLikelyToHangUp(w *lockWaiter) (isLikely bool) {
+	// A few hasty clients must not get the others refused.
+	const (
+		minHangUps  = 8
+		minPatience = 500 * time.Millisecond
+	)
 	q.ifBusy(w.key, func(queue *keyQueue) {
-		isOverloaded := queue.patience != 0 && len(queue.writers) > 1
-		isLikely = isOverloaded && !w.isRead && !w.isTransaction() && time.Since(w.since) > max(queue.patience, minPatience)/4
+		isOverloaded := queue.hangUps.countRecent() >= minHangUps && len(queue.writers) > 1
+		isLikely = isOverloaded && w.isSingleWrite() && time.Since(w.since) > max(queue.hangUps.patience, minPatience)/4
 	})
 	return isLikely
 }

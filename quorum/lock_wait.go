@@ -115,6 +115,9 @@ func (p *proposer) createProposal(stored vclock.Object, timestampFloor uint64) (
 	if err != nil || p.proposals.IsWriteBack() {
 		return object, err
 	}
+	if p.unlockAccepts != nil && counterOf(object) == counterOf(stored) {
+		p.unlockAccepts() // reads and failed conditions create no version that the next write must wait for
+	}
 
 	switch {
 	case p.options.register.beginsTurn:
@@ -169,7 +172,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 	resolver := lockResolver{c: c, key: p.key}
 	for ctx.Err() == nil && !p.isAbandoned() && !c.tasks.closed.Load() {
 		if c.linearizable.lockQueues.isFirst(waiter) && waiter.answer.Load() == nil {
-			if p.keepsHistory() && c.linearizable.lockQueues.isLikelyToGiveUp(waiter) {
+			if p.keepsHistory() && c.linearizable.lockQueues.isLikelyToHangUp(waiter) {
 				break
 			}
 			receipt, e := p.tryProposeAgain(ctx)
@@ -192,7 +195,7 @@ func (p *proposer) waitAndPropose(ctx context.Context) (api.Receipt, *request.Er
 	}
 
 	if errors.Is(ctx.Err(), context.Canceled) || p.isAbandoned() {
-		c.linearizable.lockQueues.recordGivingUp(waiter)
+		c.linearizable.lockQueues.recordHangUp(waiter)
 	}
 	e := request.ContentionError(p.key)
 	if c.tasks.closed.Load() {

@@ -15,7 +15,7 @@ import (
 // never see the first, so they cannot record it. In a bucket with history, a register therefore changes only once its
 // last change is on a majority:
 //
-//   - The accept phases of a key run one at a time, each until a majority has its version.
+//   - The accept phases that create versions of a key run one at a time, each until a majority has its version.
 //   - A leader gives up its ballot after one that falls short, so every version under its current ballot is chosen.
 //   - It writes back a version from an earlier ballot, or from before the history, before it changes it, unless a
 //     majority has reported that change.
@@ -31,6 +31,7 @@ func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Err
 	if e != nil {
 		return api.Receipt{}, e
 	}
+	p.unlockAccepts = unlock
 	if !l.ballots.isCurrent(group, promise) {
 		unlock()
 		e := request.Reject(api.CodeQuorumUnavailable, "the previous write of this key has not reached a majority: nothing was written")
@@ -38,7 +39,7 @@ func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Err
 		return api.Receipt{}, e
 	}
 
-	p.proposals.HistorySince = max(1, p.c.config.Buckets.Histories()[p.key.Bucket].Since)
+	p.proposals.HistorySince = p.c.config.Buckets.Histories()[p.key.Bucket].Since + replicaClockTolerance
 	receipt, e := p.accept(ctx)
 	for e == nil && p.proposals.IsWriteBack() {
 		p.proposals.OnMajority = p.proposals.WriteBack
@@ -81,7 +82,7 @@ func (p *proposer) lockAccepts(ctx context.Context) (unlock func(), _ *request.E
 	if !ok {
 		return nil, request.ContentionError(p.key)
 	}
-	return unlock, nil
+	return sync.OnceFunc(unlock), nil
 }
 
 // awaitLateVotes reports whether a round that its request has left reaches a quorum before its messages time out.

@@ -186,11 +186,12 @@ func (w *keyWriter) findFirstWrites(ctx context.Context, restored []api.Object, 
 			times[key] = uint64(modified.UnixNano())
 		}
 	}
+	isGeneral := func(err error) bool { return client.IsTemporary(err) || !isKeyError(err) }
 	return times, retry(ctx, maxAttempts, func() error {
 		var changed []string
 		for current, err := range w.reader.getAll(ctx, w.client, w.bucket, slices.Collect(maps.Keys(wanted))) {
 			switch {
-			case err != nil && (client.IsTemporary(err) || !isKeyError(err)):
+			case err != nil && isGeneral(err):
 				return err
 			case err != nil: // the restore has reported the key
 			case sameVersions(unexpiredVersions(wanted[string(current.Key)], w.now()), current.Values, w.settings, w.now()):
@@ -201,10 +202,11 @@ func (w *keyWriter) findFirstWrites(ctx context.Context, restored []api.Object, 
 		}
 		for _, key := range changed {
 			for version, err := range w.clientAt(time.Time{}).History(ctx, w.bucket, key) { // newest first
-				if err != nil {
+				if err == nil {
+					record(api.Key(key), version.Modified)
+				} else if isGeneral(err) {
 					return err
 				}
-				record(api.Key(key), version.Modified)
 			}
 		}
 		return nil
