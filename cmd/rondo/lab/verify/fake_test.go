@@ -44,7 +44,7 @@ type fake struct {
 	replicas  [3]map[string]object
 	down      [3]bool
 	servers   [3]*http.Server
-	requests  sync.WaitGroup
+	conns     sync.WaitGroup
 	pipes     [3]*mempipe.Pipes
 }
 
@@ -156,11 +156,8 @@ func newFake(t *testing.T, bug string) *fake {
 		f.replicas[i] = map[string]object{}
 		f.pipes[i] = mempipe.NewPipes()
 		f.servers[i] = &http.Server{
-			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				f.requests.Add(1)
-				defer f.requests.Done()
-				f.serve(i, w, r)
-			}),
+			Handler:   http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f.serve(i, w, r) }),
+			ConnState: f.countConnection,
 		}
 		go func() { _ = f.servers[i].Serve(f.pipes[i]) }()
 	}
@@ -169,9 +166,19 @@ func newFake(t *testing.T, bug string) *fake {
 		for _, s := range f.servers {
 			assert.NoError(t, s.Close())
 		}
-		f.requests.Wait()
+		f.conns.Wait()
 	})
 	return f
+}
+
+// countConnection tracks connections rather than requests, because a handler can begin after Server.Close has returned.
+func (f *fake) countConnection(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		f.conns.Add(1)
+	case http.StateClosed:
+		f.conns.Done()
+	}
 }
 
 // config returns the configuration of a short load on the fake.
@@ -230,7 +237,7 @@ func (f *fake) serve(node int, w http.ResponseWriter, r *http.Request) {
 		panic(err)
 	}
 	switch parts := strings.SplitN(path, "/", 5); {
-	case path == "/readyz":
+	case path == "/readyz", path == "/livez":
 	case path == pipeline.Path:
 		http.NotFound(w, r) // the client then sends ordinary requests
 	case parts[2] == "buckets":
