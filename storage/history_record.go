@@ -15,18 +15,35 @@ import (
 // key spread over all leaves of its partition, so that a hot key does not make one leaf too large to repair.
 
 // busyError means that a write has changed nothing, because it cannot lock its entry without waiting. Waiting could
-// deadlock, so the caller must unlock its stripes, call awaitStripe, and try again.
+// deadlock, so the caller must unlock its stripes, and try again with beginWriteWithEntry.
 type busyError struct{ entry ring.Key }
 
 func (*busyError) Error() string { return "the history of the key is locked" }
 
-// awaitStripe waits until a key could be written. The caller holds no stripe.
-func (o *Objects) awaitStripe(key ring.Key) error {
-	w, err := o.beginWrite(key)
-	if err == nil {
-		o.endWrite(w)
+// beginWriteWithEntry is beginWrite, but also locks the stripe of an entry. If two writes only waited for that stripe
+// and released it, each could hand it to the other forever.
+func (o *Objects) beginWriteWithEntry(key, entry ring.Key) (*keyWrite, error) {
+	for {
+		unlock := o.db.lockLeaves([]int{ring.Leaf(key.Token), ring.Leaf(entry.Token)})
+		if !o.mustRegroup(key.Bucket) && !o.mustRegroup(entry.Bucket) {
+			break
+		}
+		unlock()
+		if err := errors.Join(o.trees.regroupIfChanged(key.Bucket), o.trees.regroupIfChanged(entry.Bucket)); err != nil {
+			return nil, err
+		}
 	}
-	return err
+	w := o.newKeyWrite(key)
+	if stripe := o.db.stripeOf(entry); stripe != o.db.stripeOf(key) {
+		w.entryStripe = stripe
+	}
+	return w, nil
+}
+
+// mustRegroup reports whether a bucket's replica count has changed, so that it cannot be written yet.
+func (o *Objects) mustRegroup(bucket string) bool {
+	_, changed := o.groups.changedReplicaCount(bucket, o.groups.bucketGrouping(bucket).n)
+	return changed
 }
 
 // keepsHistory reports whether the key's bucket keeps history.
@@ -39,14 +56,13 @@ func (o *Objects) entryKey(w *keyWrite, id past.ID) ring.Key {
 	return o.groups.keyInPartition(w.group.Partition, w.history.Bucket, past.Name(w.key.Name, id))
 }
 
-// lockEntry locks the stripe of an entry until endWrite, unless the write has one already. It may return a *busyError.
+// lockEntry locks the stripe of an entry until endWrite. It may return a *busyError.
 func (o *Objects) lockEntry(w *keyWrite, entry ring.Key) error {
 	stripe := o.db.stripeOf(entry)
 	if stripe == w.entryStripe {
 		return nil
 	}
-	_, mustRegroup := o.groups.changedReplicaCount(entry.Bucket, o.groups.bucketGrouping(entry.Bucket).n)
-	if mustRegroup {
+	if o.mustRegroup(entry.Bucket) {
 		return &busyError{entry}
 	}
 	if stripe == o.db.stripeOf(w.key) {
@@ -54,6 +70,9 @@ func (o *Objects) lockEntry(w *keyWrite, entry ring.Key) error {
 	}
 	if !stripe.TryLock() {
 		return &busyError{entry}
+	}
+	if w.entryStripe != nil { // the key has changed since that was locked for it
+		w.entryStripe.Unlock()
 	}
 	w.entryStripe = stripe
 	return nil

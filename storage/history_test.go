@@ -460,3 +460,36 @@ func TestBatchLeavesStripesForItsEntries(t *testing.T) {
 	}
 	assert.Less(t, len(locked), stripeCount/2)
 }
+
+func TestWritesThatWaitForOneEntryStartAgainOnce(t *testing.T) {
+	s := openUntilEnd(t, historyConfig(t))
+	require.Eventually(t, s.listing.live.known.Load, time.Minute, time.Millisecond) // counting the keys locks all stripes
+	const writers = 8
+	keyInStripe := func(i int) (key ring.Key) {
+		for n := 0; stripeIndex(key) != 1+i; n++ {
+			key = plainKey(n)
+		}
+		return key
+	}
+	entry := keyInStripe(writers)
+	s.db.stripeOf(entry).Lock()
+
+	var attempts [writers]int
+	var blocked, finished sync.WaitGroup
+	for i := range writers {
+		blocked.Add(1)
+		finished.Go(func() {
+			assert.NoError(t, s.writeKey(keyInStripe(i), func(w *keyWrite) error {
+				attempts[i]++
+				if attempts[i] == 1 {
+					defer blocked.Done()
+				}
+				return s.lockEntry(w, entry)
+			}))
+		})
+	}
+	blocked.Wait()
+	s.db.stripeOf(entry).Unlock()
+	finished.Wait()
+	assert.Equal(t, slices.Repeat([]int{2}, writers), attempts[:])
+}
