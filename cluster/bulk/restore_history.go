@@ -153,7 +153,7 @@ func (r *Restore) writeEntries(ctx context.Context, h *historyRestore, selects f
 // writeSavedStates writes an entry for the saved state of each key, as if the first write since the time reserved had
 // replaced it. An entry that was kept longer could outlast the records of a delete.
 func (r *Restore) writeSavedStates(ctx context.Context, h *historyRestore, reserved uint64) error {
-	target := r.engine.newKeyWriter(h.step.Bucket, h.settings, &writeStats{})
+	target := r.engine.newKeyWriter(h.step.Bucket, h.settings, h.writer.stats)
 	return r.writeAsEntries(ctx, h, h.source, func(objects []api.Object) ([]api.Object, error) {
 		restoredAt, err := target.findFirstWrites(ctx, objects, reserved)
 		if err != nil {
@@ -174,7 +174,8 @@ func (r *Restore) writeSavedStates(ctx context.Context, h *historyRestore, reser
 	})
 }
 
-// findFirstWrites returns the timestamps of the first writes to restored keys since a time.
+// findFirstWrites returns the timestamps of the first writes to restored keys since a time. It counts a key that it
+// cannot read as failed.
 func (w *keyWriter) findFirstWrites(ctx context.Context, restored []api.Object, since uint64) (map[api.Key]uint64, error) {
 	wanted := map[string][]api.Value{}
 	for _, object := range restored {
@@ -193,7 +194,8 @@ func (w *keyWriter) findFirstWrites(ctx context.Context, restored []api.Object, 
 			switch {
 			case err != nil && isGeneral(err):
 				return err
-			case err != nil: // the restore has reported the key
+			case err != nil:
+				w.markFailed(nil, current.Key, err)
 			case sameVersions(unexpiredVersions(wanted[string(current.Key)], w.now()), current.Values, w.settings, w.now()):
 				record(current.Key, lastChange(current))
 			default:
@@ -202,10 +204,13 @@ func (w *keyWriter) findFirstWrites(ctx context.Context, restored []api.Object, 
 		}
 		for _, key := range changed {
 			for version, err := range w.clientAt(time.Time{}).History(ctx, w.bucket, key) { // newest first
-				if err == nil {
+				switch {
+				case err == nil:
 					record(api.Key(key), version.Modified)
-				} else if isGeneral(err) {
+				case isGeneral(err):
 					return err
+				default:
+					w.markFailed(nil, api.Key(key), err)
 				}
 			}
 		}
