@@ -3,9 +3,11 @@ package node
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/bulk"
 	"github.com/rondodb/rondo/storage/past"
@@ -489,4 +492,56 @@ func TestOverwriteDuringRestoreKeepsTheSavedState(t *testing.T) {
 		p.do("wait 9m")
 		p.wantValue("n2", "kv/b/k?at="+beforeKeyWasRestored, `{"v":1}`)
 	})
+}
+
+// readDamager is a transport that makes the reads that it selects invalid.
+type readDamager struct {
+	next    http.RoundTripper
+	selects func(*http.Request) bool
+}
+
+func (d readDamager) RoundTrip(r *http.Request) (*http.Response, error) {
+	if d.selects(r) {
+		r = r.Clone(r.Context())
+		r.URL.RawQuery += "&damaged=true"
+	}
+	return d.next.RoundTrip(r)
+}
+
+func TestHistoryStaysClosedIfAKeyCannotBeDated(t *testing.T) {
+	t.Parallel()
+	reads := map[string]func(*http.Request) bool{
+		"current state": func(r *http.Request) bool { return r.URL.Path == "/v1/kv/c" },
+		"history":       func(r *http.Request) bool { return r.URL.Query().Has("history") },
+	}
+	for name, isRead := range reads {
+		t.Run(name, func(t *testing.T) {
+			withPastBackups(t, `{"keep_history":"1h"}`, func(t *testing.T, p *pastTest) {
+				p.write("k", 1)
+				saved, _ := p.backUp()
+
+				var isRestored atomic.Bool
+				damager := readDamager{p.http.Transport, func(r *http.Request) bool { return isRestored.Load() && isRead(r) }}
+				c, err := client.New(client.Config{Nodes: []string{p.s.hosts[0].ip}, Transport: damager})
+				require.NoError(t, err)
+				defer c.Close()
+				engine := bulk.Engine{Client: c, Terms: bulk.APITerms}
+				engine.Pace = func(context.Context, time.Duration) error {
+					if !isRestored.Swap(true) {
+						p.put("c/k", "2") // so that only its history has the time of the restore
+					}
+					return nil
+				}
+				request := api.RestoreRequest{Bucket: "b", As: "c"}
+				restore, err := engine.NewRestore(p.location, saved, bulk.RestoreOptions{RestoreRequest: request})
+				require.NoError(t, err)
+				_, err = restore.Run(t.Context())
+				assert.EqualError(t, err, "the history of 1 bucket could not be restored")
+				p.wantPastRefused("c")
+
+				p.mustRestore(p.apiTest, saved, request)
+				p.wantValue("n2", "kv/c/k?at="+p.times[1], `{"v":1}`)
+			})
+		})
+	}
 }
