@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,6 +114,39 @@ func TestHotKeyWithHistoryDelaysNoOtherKey(t *testing.T) {
 			a.ok("n2", http.MethodPut, other, "1")
 			assert.Less(t, time.Since(began), 500*time.Millisecond)
 		}
+	})
+}
+
+func TestHotKeysWithHistoryGetNoOtherKeyRefused(t *testing.T) {
+	withDistantKey(t, 20*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
+		paths := []string{path}
+		for _, bucket := range []string{"hot", "quiet"} {
+			a.createBucket(bucket, linearizableWithHistory)
+			paths = append(paths, "kv/"+bucket+"/"+a.keyOf(bucket, "n1"))
+		}
+		put := func(path string) bool { return a.call("n1", http.MethodPut, path, "1").Status == http.StatusOK }
+		hot := startBusyLoad(t, 256, func(i int) bool { return put(paths[i%2]) })
+		time.Sleep(200 * time.Millisecond)
+		quiet := startBusyLoad(t, 3, func(int) bool { return put(paths[2]) })
+		time.Sleep(time.Second)
+		quiet.stop()
+		hot.stop()
+		assert.NotZero(t, hot.failures, "the hot keys have not filled the queues")
+		assert.Zero(t, quiet.failures)
+	})
+}
+
+func TestUndecidedWriteWithHistoryHoldsItsKeyOnlyForTheDefaultTimeout(t *testing.T) {
+	withDistantKey(t, 40*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
+		a.ok("n1", http.MethodPut, path, "1")
+		a.do("hang-disk n3 for 30s")
+		var undecided sync.WaitGroup
+		defer undecided.Wait()
+		undecided.Go(func() { a.call("n1", http.MethodPut, path+"?timeout=20s", "2") })
+		a.do("wait 10ms", "reset n1 n2", "wait 5s")
+
+		a.ok("n1", http.MethodPut, path+"?timeout=1s", "3")
+		assert.Equal(t, []string{"3", "2", "1", "0"}, a.timeline("n2", strings.TrimPrefix(path, "kv/"), ""))
 	})
 }
 

@@ -22,6 +22,9 @@ const (
 	maxWaitingRequests = 192 // for single keys
 	maxWaitersPerKey   = 128 // and as many reads
 
+	// shortQueue is how many waiters of a key may exceed those limits, so that hot keys get no others refused.
+	shortQueue = 4
+
 	// lockQueueUser holds the values of all waiters in the coordinator's stage. No single user can fill a stage,
 	// so the holders of the keys can always finish.
 	lockQueueUser = "(lock queues)"
@@ -156,14 +159,22 @@ func (q *lockQueues) ifBusy(key ring.Key, f func(*keyQueue)) {
 func (q *lockQueues) join(w *lockWaiter) *request.Error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if queue := q.queues[w.key]; queue != nil && len(*queue.listFor(w)) >= maxWaitersPerKey {
+	length := 0
+	if queue := q.queues[w.key]; queue != nil {
+		length = len(*queue.listFor(w))
+	}
+	if length >= maxWaitersPerKey {
 		return QueueFullError(w.key, fmt.Sprintf("%d requests are already waiting for it", maxWaitersPerKey))
 	}
 	w.memory = q.memory.NewGrant(lockQueueUser)
 	if !w.memory.TryGrow(int64(w.size)) {
 		return QueueFullError(w.key, q.memory.Refuse().Error()+" on its leader")
 	}
-	if err := q.placesFor(w).TryAcquire(w.user, 1); err != nil {
+	acquire := q.placesFor(w).TryAcquire
+	if length < shortQueue {
+		acquire = q.placesFor(w).TryAcquireShort
+	}
+	if err := acquire(w.user, 1); err != nil {
 		w.memory.Release()
 		return QueueFullError(w.key, err.Error()+" on its leader")
 	}
