@@ -203,6 +203,27 @@ func TestPastOutsideTheWindow(t *testing.T) {
 	})
 }
 
+func TestPastThatFastClocksHaveTrimmedIsRefused(t *testing.T) {
+	withBucket(t, `{"keep_history":"24h"}`, func(t *testing.T, a *apiTest) {
+		a.ok("n1", "PUT", "kv/b/k", "1")
+		trimmed := markTime()
+		a.ok("n1", "PUT", "kv/b/k", "2")
+		a.do("clock n1 +48h", "clock n2 +48h", "wait 1m", "heal", "wait 5s")
+		require.Zero(t, a.storedEntries("b"))
+
+		for _, restart := range []string{"wait 1s", "blackout all"} {
+			a.do(restart, "wait 10s")
+			for _, path := range []string{"kv/b/k?at=", "kv/b?at=", "kv/b?changed_since="} {
+				response := a.call("n3", "GET", path+trimmed, "")
+				assert.Contains(t, response.Body, api.ReasonOutsideHistory, "%s after %s", path, restart)
+			}
+			var page api.KeyHistory
+			a.decode(a.ok("n3", "GET", "kv/b/k?history=true", ""), &page)
+			assert.True(t, page.Since.After(time.Now()), "the history claims to be complete since %v", page.Since)
+		}
+	})
+}
+
 func TestPastHidesExpiredValues(t *testing.T) {
 	withHistoryTypes(t, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PUT", "kv/b/k", `{"v":1}`)

@@ -631,7 +631,7 @@ func TestLastWriterWinsOverWhatItReplaced(t *testing.T) {
 		actor vclock.Actor, ahead time.Duration, value string, old vclock.Object, o WriteOptions,
 	) vclock.Object {
 		now := func() time.Time { return time.Unix(1e9, 0).Add(ahead) }
-		m := &version.Write{Actor: actor, Now: now, Value: text(value), Context: o.Context, EmptyContext: o.EmptyContext, Type: request.LastWriteWins}
+		m := &version.Write{Actor: actor, Now: now, Value: text(value), Context: o.Context, EmptyContext: o.EmptyContext, Type: request.LastWriteWins, DiscardsSiblings: true}
 		out, err := m.Apply(old, 0)
 		require.NoError(t, err)
 		return out

@@ -163,9 +163,17 @@ func (gc *TombstoneGC) SetCollected(groups []ring.ReplicaGroup, at uint64) error
 			return nil, nil
 		}
 		putGCTimestamps(batch, state.group, timestamps.stable.Load(), at)
-		return func() { timestamps.collected.Store(at) }, nil
+		return func() { gc.publishCollected(timestamps, at) }, nil
 	})
 }
+
+func (gc *TombstoneGC) publishCollected(timestamps *gcTimestamps, at uint64) {
+	gc.latestCollected.Store(max(gc.latestCollected.Load(), at))
+	timestamps.collected.Store(at)
+}
+
+// LatestCollected returns the highest Timestamps.Collected of any group. It is in the future if all clocks were ahead.
+func (gc *TombstoneGC) LatestCollected() uint64 { return gc.latestCollected.Load() }
 
 func putGCTimestamps(batch *leveldb.Batch, group ring.ReplicaGroup, stable, collected uint64) {
 	batch.Put(record.GroupMetadataKey(record.MetaStable, group), record.EncodeUint64Pair(stable, collected))
@@ -218,7 +226,7 @@ func (gc *TombstoneGC) loadTimestamps() error {
 	return gc.loadGroupRecords(record.MetaStable, 16, func(timestamps *gcTimestamps, value []byte) {
 		stable, collected := record.DecodeUint64Pair(value)
 		timestamps.stable.Store(stable)
-		timestamps.collected.Store(collected)
+		gc.publishCollected(timestamps, collected)
 	})
 }
 

@@ -21,7 +21,7 @@ func TestIgnoresValues(t *testing.T) {
 		"a blind write":                 {Write{}, both, true},
 		"a context with all versions":   {Write{Context: new(both.Context())}, both, true},
 		"a context that leaves one":     {Write{Context: new(first.Context())}, both, false},
-		"the same with last write wins": {Write{Type: request.LastWriteWins, Context: new(first.Context())}, both, true},
+		"the same with last write wins": {Write{Type: request.LastWriteWins, DiscardsSiblings: true, Context: new(first.Context())}, both, true},
 		"an empty context":              {Write{EmptyContext: true}, first, false},
 		"indexed JSON":                  {Write{Indexes: "a"}, both, false},
 		"bytes in an indexed bucket":    {Write{Indexes: "a"}, first, true},

@@ -20,7 +20,7 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 	}
 	replaced := w.replacedContext(stored)
 	if w.Value.RestoresConditionally() {
-		stored = ResolveSiblings(w.Type, w.mergedWithBase(stored))
+		stored = w.keptSiblings(w.mergedWithBase(stored))
 		if w.isEarlierAttempt(stored) {
 			return w.repeatAttempt(stored), nil
 		}
@@ -55,7 +55,7 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 		}
 	}
 	object, dot := object.Put(w.Actor, replaced.Clock, sibling)
-	object = ResolveSiblings(w.Type, object)
+	object = w.keptSiblings(object)
 
 	size := vclock.EncodedSize(object)
 	if len(object.Siblings) >= SiblingsWarning || size > MaxObjectSize {
@@ -81,6 +81,13 @@ func (w *Write) applyToSiblings(stored vclock.Object, timestampFloor uint64) (vc
 		Siblings:  len(object.Siblings),
 	}
 	return object, nil
+}
+
+func (w *Write) keptSiblings(object vclock.Object) vclock.Object {
+	if w.DiscardsSiblings {
+		return object.KeepNewestSibling()
+	}
+	return object
 }
 
 // addRestoredSiblings adds the older siblings of a restore, with consecutive timestamps that start
