@@ -97,7 +97,7 @@ const (
 	WarningOversizedKeys    = "oversized_keys"    // see Node.OversizedKeys
 	WarningProvisioning     = "provisioning"      // a node has skipped a declared bucket or user
 	WarningReadOnly         = "read_only"         // an operator has made the cluster read-only
-	WarningRingConflict     = "ring_conflict"     // see Cluster.Conflict
+	WarningRingConflict     = "ring_conflict"     // see Cluster.Conflict; or members disagree about the settings, users or ring
 	WarningSecurityMismatch = "security_mismatch" // nodes have different security settings
 	WarningUDPBlocked       = "udp_blocked"       // gossip works only over TCP
 	WarningUnknownSetting   = "unknown_setting"   // a node ignores a RONDO_* variable

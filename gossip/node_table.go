@@ -413,15 +413,28 @@ func (t *nodeTable) warnIfDuplicateName(id ring.NodeID, e *entry) {
 // never happen, because layouts are agreed on. Neither side adopts the other's layout. The caller
 // holds mu.
 func (t *nodeTable) detectSplitBrain(id ring.NodeID, e *entry) {
-	l := t.layout()
-	if l == nil {
-		return
-	}
-	position, hash := e.newestLayout()
-	sameRevision := e.meta.ClusterID == l.ClusterID() && position == positionOf(l)
-	if sameRevision && hash != l.Hash() {
+	if l := t.layout(); e.contradicts(l) {
+		_, hash := e.newestLayout()
 		t.reportSplitBrain(e.meta.Name, id, hash, l)
 	}
+}
+
+// contradicts reports whether a node announces the revision of l, which may be nil, with different content.
+func (e *entry) contradicts(l *ring.Layout) bool {
+	position, hash := e.newestLayout()
+	return l != nil && e.meta.ClusterID == l.ClusterID() && position == positionOf(l) && hash != l.Hash()
+}
+
+// HasLayoutConflict reports whether a live node has the revision of this node's layout, with different content.
+func (m *Membership) HasLayoutConflict() bool {
+	m.table.mu.Lock()
+	defer m.table.mu.Unlock()
+	for _, e := range m.table.entries {
+		if e.up && e.contradicts(m.table.layout()) {
+			return true
+		}
+	}
+	return false
 }
 
 // reportSplitBrain logs and counts a different layout with the revision of l, once per node and

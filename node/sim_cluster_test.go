@@ -408,8 +408,8 @@ func (s *simulation) snapshot(h *simHost) error {
 }
 
 // restore replaces the disk of a stopped machine with its snapshot. how is "restore" to create new
-// files, "rollback" to keep the same inodes as in a volume rollback, or "rsync" to leave unchanged
-// files in place.
+// files, "rollback" or "revert" to keep the same inodes as in a volume rollback, or "rsync" to leave
+// unchanged files in place.
 func (s *simulation) restore(h *simHost, how string) error {
 	if h.saved == nil {
 		return fmt.Errorf("there is no snapshot of %s", h.name)
@@ -418,10 +418,11 @@ func (s *simulation) restore(h *simHost, how string) error {
 		s.logEvent("%s is not rolled back: somebody would not notice", h.name)
 		return nil
 	}
+	keepsInodes := how == "rollback" || how == "revert"
 	s.countEvent(map[bool]string{
 		true:  "volumes rolled back",
 		false: "copies put back",
-	}[how == "rollback"])
+	}[keepsInodes])
 	h.disk.Detach()
 	h.disk = h.saved.disk.Clone()
 	s.recordDataLoss()
@@ -433,7 +434,7 @@ func (s *simulation) restore(h *simHost, how string) error {
 	if is, err := os.Stat(path); err != nil || how == "rsync" && os.SameFile(was, is) {
 		return err
 	}
-	if how == "rollback" {
+	if keepsInodes {
 		return errors.Join(os.Remove(path), os.Link(h.saved.identity, path))
 	}
 	b, err := os.ReadFile(h.saved.identity)

@@ -50,6 +50,7 @@ import (
 //	snapshot n1                       take a snapshot of the node's disk
 //	restore n1 [for 5s]               kill the node, and restart it from the snapshot
 //	rollback n1 [for 5s]              the same, keeping the inodes, as in a volume rollback
+//	revert n1 [for 5s]                rollback, even if some node cannot notice it
 //	rsync n1 [for 5s]                 the same, leaving unchanged files in place
 //	drain n1 [for 5s]                 a clean stop
 //	start n1                          start a stopped or spare node; a spare also accepts zone=b
@@ -324,7 +325,7 @@ func (s *simulation) applyFault(name string, args []string) error {
 		return s.startNodes(args)
 	case "stop-at":
 		return s.stopAt(args, lasts)
-	case "snapshot", "restore", "rollback", "rsync", "crash", "power", "blackout", "lose", "wipe",
+	case "snapshot", "restore", "rollback", "revert", "rsync", "crash", "power", "blackout", "lose", "wipe",
 		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "mtu", "abandon", "swap-disk",
 		"hang-disk", "fail-disk", "resume-disk":
 		return s.eachHost(name, args, lasts)
@@ -472,7 +473,7 @@ func (s *simulation) oneHost(name string, h *simHost, lasts time.Duration) error
 		s.recordDataLoss()
 	case "snapshot":
 		return s.snapshot(h)
-	case "restore", "rollback", "rsync":
+	case "restore", "rollback", "revert", "rsync":
 		if h.node != nil {
 			s.crash(h, false)
 			s.after(lasts, func() error { return s.boot(h) })

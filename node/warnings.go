@@ -82,6 +82,12 @@ func (in *instance) ownWarnings() []api.Warning {
 	for _, message := range in.provisioner.Warnings() {
 		warnings = append(warnings, api.Warning{Code: api.WarningProvisioning, Message: message + "."})
 	}
+	if in.members.HasLayoutConflict() {
+		warnings = append(warnings, api.Warning{
+			Code:    api.WarningRingConflict,
+			Message: "another member has different bucket settings, users or members, as after an undetected rollback of a volume, and the next change keeps only one side; compare GET /v1/buckets and GET /v1/users on each node, then repeat the changes that any of them lacks, above all revocations.",
+		})
+	}
 	if in.members.Replaced() {
 		warnings = append(warnings, formerMemberWarning(in.config.Name, in.members.GossipAddr(), "has been replaced, but is still running"))
 	}

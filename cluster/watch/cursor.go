@@ -15,6 +15,8 @@ type cursor struct {
 	// them when its state changes.
 	isLost    bool // entries were missed since all logs were last read to their ends
 	isStalled bool // the last read of a key in the next entry did not include the node
+
+	isUnchecked bool // stamp comes from a client's token, and the log has not been read since; not part of a token
 }
 
 // cursorState is the relation of a cursor's node to the ring. A cursor is remote until the feed

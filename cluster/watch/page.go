@@ -110,6 +110,7 @@ func (p *Page) addLog(c *cursor, log *nodePage) {
 	c.markIncluded()
 	c.generation = log.Generation
 	c.stamp = log.From
+	c.isUnchecked = false
 	log.cursor = c
 	log.lacksData = c.isLost && log.Recovering
 	p.logs[log.node] = log
@@ -118,9 +119,17 @@ func (p *Page) addLog(c *cursor, log *nodePage) {
 // canContinue reports whether the log has further entries, and is not stalled before them.
 func (l *nodePage) canContinue() bool { return l.More && !l.cursor.isStalled }
 
+// cutAt removes the entries after a stamp. The page then ends with an entry of its own log, as Feed.readLog expects.
 func (l *nodePage) cutAt(stamp uint64) {
-	l.To = max(l.From, stamp)
-	l.Changes = l.Changes[:l.countUpTo(stamp)]
+	count := l.countUpTo(stamp)
+	if count == len(l.Changes) {
+		return
+	}
+	l.Changes = l.Changes[:count]
+	l.To = l.From
+	if count > 0 {
+		l.To = l.Changes[count-1].Stamp
+	}
 }
 
 func (p *Page) addKeys(log *nodePage) {

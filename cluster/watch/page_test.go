@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -96,6 +97,21 @@ func TestPageCutsLongLogsAtOneStamp(t *testing.T) {
 	token, progress := page.Finish()
 	assert.Equal(t, []uint64{2, 2, 2}, stampsOf(token))
 	assert.Equal(t, Behind, progress)
+}
+
+func TestPageCutsEachLogAtItsOwnEntry(t *testing.T) {
+	f, sets := newTestFeed(t, 3)
+	responses := logsOf(true, "abcde", "abc", "abcde")
+	for node, dropped := range map[int]int{0: 1, 2: 3} { // these logs have no entry with the stamp 3
+		log := responses[hashOf(feedNode(node))]
+		log.Changes = slices.Delete(log.Changes, 3-dropped, 3)
+	}
+	page := f.newPage(sets, responses)
+	for _, key := range page.NextKeys(10) {
+		page.RecordRead(key, nil)
+	}
+	token, _ := page.Finish()
+	assert.Equal(t, []uint64{2, 3, 0}, stampsOf(token))
 }
 
 func TestLossIsRememberedUntilTheClusterHasRecovered(t *testing.T) {

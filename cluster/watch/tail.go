@@ -67,6 +67,12 @@ func (m *logPage) countUpTo(stamp uint64) int {
 	return sort.Search(len(m.Changes), func(i int) bool { return m.Changes[i].Stamp > stamp })
 }
 
+// hasStamp reports whether a tail's page shows that the log has had an entry with this stamp.
+func (m *logPage) hasStamp(stamp uint64) bool {
+	count := m.countUpTo(stamp)
+	return stamp == m.From || stamp == m.To || count > 0 && m.Changes[count-1].Stamp == stamp
+}
+
 // answer returns what the node would have responded to a query that starts within the page.
 func (m *logPage) answer(query logQuery) logPage {
 	page := storage.ChangePage{From: query.After, To: query.After, Generation: m.Generation, Recovering: m.Recovering, LastExpiry: m.LastExpiry}
