@@ -205,7 +205,8 @@ func TestLockQueueLimits(t *testing.T) {
 		want     int
 	}{
 		"one key":      {keys: 1, want: maxWaitersPerKey},
-		"requests":     {keys: 100, want: maxWaitingRequests},
+		"requests":     {keys: 10, want: maxWaitingRequests},
+		"short queues": {keys: 100, want: maxWaitingRequests * 5 / 4},
 		"large values": {size: 8 << 20, keys: 100, want: 4},
 		"locks":        {priority: register.Lock{Txn: register.TxnID{N: 3}}, keys: 100, want: maxWaitingLocks},
 	} {

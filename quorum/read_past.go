@@ -19,20 +19,13 @@ import (
 
 // A read of the past is an ordinary quorum read of a view, without read repair. Package past has the rules.
 
-// KeptHistory returns the history of a bucket. Its Since excludes what was trimmed while the clocks were ahead.
-func (c *Coordinator) KeptHistory(bucket string) (history ring.History, isKept bool) {
-	history = c.config.Buckets.Histories()[bucket]
-	history.Since = history.WindowStart(time.Unix(0, int64(c.config.LatestCollected())))
-	return history, history.Source == bucket
-}
-
-// historyOf is KeptHistory, but fails if the bucket keeps none.
+// historyOf returns the history of a bucket, or an error if it keeps none.
 func (c *Coordinator) historyOf(ctx context.Context, bucket string) (ring.History, *request.Error) {
 	if e := c.config.Buckets.AwaitReadable(ctx, bucket); e != nil {
 		return ring.History{}, e
 	}
-	history, isKept := c.KeptHistory(bucket)
-	if !isKept {
+	history := c.config.Buckets.Histories()[bucket]
+	if history.Source != bucket {
 		return ring.History{}, outsideHistoryError(`bucket %[1]s keeps no history: it begins with PATCH /v1/buckets/%[1]s {"keep_history":"168h"} (rondo buckets set); for earlier states, restore a backup`, ring.BucketName(bucket))
 	}
 	return history, nil

@@ -40,11 +40,6 @@ func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Err
 	}
 
 	p.proposals.HistorySince = p.c.config.Buckets.Histories()[p.key.Bucket].Since + replicaClockTolerance
-	// Nothing resends a lost message, so one client's long timeout could block the key for all others.
-	giveUp := time.AfterFunc(p.c.config.Timeout, func() {
-		l.ballots.retire(group, promise)
-		unlock()
-	})
 	receipt, e := p.accept(ctx)
 	for e == nil && p.proposals.IsWriteBack() {
 		p.proposals.OnMajority = p.proposals.WriteBack
@@ -52,7 +47,6 @@ func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Err
 	}
 
 	finish := func(isChosen bool) {
-		giveUp.Stop()
 		if !isChosen {
 			l.ballots.retire(group, promise)
 		}
@@ -61,7 +55,6 @@ func (p *proposer) acceptInOrder(ctx context.Context) (api.Receipt, *request.Err
 	round := p.lastRound
 	switch {
 	case e != nil && e.Outcome == api.NotApplied:
-		giveUp.Stop()
 		unlock()
 	case p.abandoned || round.localErr != nil:
 		finish(false)

@@ -68,7 +68,7 @@ func (x *operationCall) describeContinuousBackups() error {
 // sendContinuousBackups describes the history of the table that the request has opened.
 func (x *operationCall) sendContinuousBackups() error {
 	recovery := object{"PointInTimeRecoveryStatus": "DISABLED"}
-	if history, isKept := x.config.Coordinator.KeptHistory(x.BucketID); isKept {
+	if history, isKept := x.config.Buckets.Histories()[x.BucketID]; isKept {
 		earliest, latest := restorableTimes(history, x.config.Now())
 		recovery = object{
 			"PointInTimeRecoveryStatus":  "ENABLED",
@@ -169,7 +169,7 @@ func (x *operationCall) planRestore(source *table, seconds *float64) (schema.Res
 	if source.IsRestoring() {
 		return schema.Restore{}, newError(tableInUse, api.CodeConflict, "%s", x.whyIncomplete(source))
 	}
-	history, isKept := x.config.Coordinator.KeptHistory(source.bucketID)
+	history, isKept := x.config.Buckets.Histories()[source.bucketID]
 	if !isKept {
 		return schema.Restore{}, newError(recoveryUnavailable, api.CodeInvalidArgument, "Point in time recovery is not enabled for table '%s': UpdateContinuousBackups enables it for later changes", source.name)
 	}

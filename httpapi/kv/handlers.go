@@ -32,7 +32,6 @@ type Coordinator interface {
 
 	List(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
 	History(ctx context.Context, key ring.Key, upTo uint64, limit int, options quorum.ReadOptions) (quorum.HistoryPage, error)
-	KeptHistory(bucket string) (history ring.History, isKept bool)
 	AwaitPast(ctx context.Context, bucket string, at uint64) error
 	BucketNames(ctx context.Context) ([]string, error)
 	Digests(ctx context.Context, bucket string, r request.Level, sectors []int) (api.Digests, error)
