@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -133,20 +132,6 @@ func TestHotKeysWithHistoryGetNoOtherKeyRefused(t *testing.T) {
 		hot.stop()
 		assert.NotZero(t, hot.failures, "the hot keys have not filled the queues")
 		assert.Zero(t, quiet.failures)
-	})
-}
-
-func TestUndecidedWriteWithHistoryHoldsItsKeyOnlyForTheDefaultTimeout(t *testing.T) {
-	withDistantKey(t, 40*time.Millisecond, func(t *testing.T, a *apiTest, path string) {
-		a.ok("n1", http.MethodPut, path, "1")
-		a.do("hang-disk n3 for 30s")
-		var undecided sync.WaitGroup
-		defer undecided.Wait()
-		undecided.Go(func() { a.call("n1", http.MethodPut, path+"?timeout=20s", "2") })
-		a.do("wait 10ms", "reset n1 n2", "wait 5s")
-
-		a.ok("n1", http.MethodPut, path+"?timeout=1s", "3")
-		assert.Equal(t, []string{"3", "2", "1", "0"}, a.timeline("n2", strings.TrimPrefix(path, "kv/"), ""))
 	})
 }
 

@@ -125,7 +125,7 @@ type Config struct {
 	DrainTime       time.Duration // how long Close waits for requests in flight; default 1 s
 	Workers         int           // goroutines for reads from disk, and as many for writes; default 32
 	Queue           int           // reads that may wait for a worker, and as many writes or groups of writes; default 4096
-	CallWorkers     int           // goroutines for each queue of other calls, and the length of that queue; default 256
+	CallWorkers     int           // goroutines for each queue of other calls (a quarter more for forwarded ones), and the length of that queue; default 256
 	Memory          *budget.Stage // for requests in flight, and the responses to reads of many keys; default 512 MiB
 	MaxUnidentified int           // connections that have not sent a hello yet; default 256
 

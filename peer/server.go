@@ -100,6 +100,7 @@ func NewServer(config Config) (*Server, error) {
 	}
 	s.pools[queueReads] = newWorkerPool(config.Workers, config.Queue)
 	s.pools[queueWrites] = newWorkerPool(config.Workers, config.Queue)
+	s.pools[queueCoordinate] = newWorkerPool(config.CallWorkers+config.CallWorkers/4, config.CallWorkers) // 240 may wait for keys
 	s.pools[queueLocks] = newWorkerPool(lockWorkers, config.Queue)
 	s.pools[queueFinishTxn] = newWorkerPool(config.CallWorkers, config.Queue)
 	s.jobs.New = func() any {

@@ -22,7 +22,8 @@ const (
 	maxWaitingRequests = 192 // for single keys
 	maxWaitersPerKey   = 128 // and as many reads
 
-	// shortQueue is how many waiters of a key may exceed those limits, so that hot keys get no others refused.
+	// shortQueue is how many requests for a key may wait beyond maxWaitingRequests, up to a quarter more in all,
+	// so that hot keys get no others refused.
 	shortQueue = 4
 
 	// lockQueueUser holds the values of all waiters in the coordinator's stage. No single user can fill a stage,
@@ -171,7 +172,7 @@ func (q *lockQueues) join(w *lockWaiter) *request.Error {
 		return QueueFullError(w.key, q.memory.Refuse().Error()+" on its leader")
 	}
 	acquire := q.placesFor(w).TryAcquire
-	if length < shortQueue {
+	if length < shortQueue && !w.isTransaction() {
 		acquire = q.placesFor(w).TryAcquireShort
 	}
 	if err := acquire(w.user, 1); err != nil {
