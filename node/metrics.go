@@ -210,6 +210,8 @@ var instanceMetrics = metrics.Table[*instance]{
 			}
 			return vacancies
 		}),
+	metrics.Value(metrics.Membership.Gauge("rondo_ring_conflict", "1 if this node has met another ring with the same cluster name within the last minute, is superseded by one, or has a member whose settings contradict its own, else 0."),
+		func(in *instance) any { return in.ringConflict() != nil || in.members.HasLayoutConflict() }),
 	metrics.Value(metrics.RingChanges.Counter("rondo_ring_safety_violations_total", "Safety violations: two different rings with the same version (split brain), or agreement on an invalid ring. The rings are not merged. This must never happen: investigate at once."),
 		func(in *instance) any { return in.members.Stats.LayoutAlarms.Load() + in.topology.SafetyViolations() }),
 	metrics.Value(metrics.Peers.Counter("rondo_peer_requests_total", "Requests of any kind sent to other nodes, including anti-entropy and the polls of watchers."),
@@ -275,8 +277,6 @@ var clusterMetrics = metrics.Table[api.Cluster]{
 		func(cluster api.Cluster) any {
 			return cluster.AutoRemoval != nil && cluster.AutoRemoval.RemainingS == nil
 		}),
-	metrics.Value(metrics.Membership.Gauge("rondo_ring_conflict", "1 if this node has met another ring with the same cluster name within the last minute, or is superseded by one, else 0."),
-		func(cluster api.Cluster) any { return cluster.Conflict != nil }),
 	metrics.Value(metrics.Regions.Gauge("rondo_fenced", "1 if a rebuild or a forced failover has excluded this node from the cluster, else 0."),
 		func(cluster api.Cluster) any { return cluster.Fenced }),
 }

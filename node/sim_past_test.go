@@ -221,6 +221,9 @@ func TestPastThatFastClocksHaveTrimmedIsRefused(t *testing.T) {
 			a.decode(a.ok("n3", "GET", "kv/b/k?history=true", ""), &page)
 			assert.True(t, page.Since.After(time.Now()), "the history claims to be complete since %v", page.Since)
 		}
+
+		a.ok("n3", "PATCH", "buckets/b", `{"keep_history":"168h"}`)
+		assert.Contains(t, a.call("n3", "GET", "kv/b/k?at="+trimmed, "").Body, api.ReasonOutsideHistory, "in a longer window")
 	})
 }
 

@@ -194,3 +194,14 @@ func TestStartOfHistoryKeepsTheItemsOfATable(t *testing.T) {
 		a.wantFields(a.onTableOK("n2", "Scan", ""), `{"Count":1}`)
 	})
 }
+
+func TestTableIsNotRestoredFromAHistoryThatBeginsInTheFuture(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.onTableOK("n1", "CreateTable", modelTable)
+		a.onTableOK("n1", "UpdateContinuousBackups", enableRecovery)
+		a.onTableOK("n1", "PutItem", taggedItem(1, "good"))
+		a.do("clock n1 +8760h", "clock n2 +8760h", "wait 1m", "heal", "wait 5s")
+		response := a.dynamoDB("n3", "RestoreTableToPointInTime", `"SourceTableName":"items","TargetTableName":"copy","UseLatestRestorableTime":true`)
+		assert.Contains(t, response.Body, "PointInTimeRecoveryUnavailableException")
+	})
+}

@@ -24,7 +24,7 @@ func (c *Coordinator) historyOf(ctx context.Context, bucket string) (ring.Histor
 	if e := c.config.Buckets.AwaitReadable(ctx, bucket); e != nil {
 		return ring.History{}, e
 	}
-	history := c.config.Buckets.Histories()[bucket]
+	history, _ := c.config.Buckets.KeptHistory(bucket)
 	if history.Source != bucket {
 		return ring.History{}, outsideHistoryError(`bucket %[1]s keeps no history: it begins with PATCH /v1/buckets/%[1]s {"keep_history":"168h"} (rondo buckets set); for earlier states, restore a backup`, ring.BucketName(bucket))
 	}

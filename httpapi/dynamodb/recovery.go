@@ -68,7 +68,7 @@ func (x *operationCall) describeContinuousBackups() error {
 // sendContinuousBackups describes the history of the table that the request has opened.
 func (x *operationCall) sendContinuousBackups() error {
 	recovery := object{"PointInTimeRecoveryStatus": "DISABLED"}
-	if history, isKept := x.config.Buckets.Histories()[x.BucketID]; isKept {
+	if history, isKept := x.config.Buckets.KeptHistory(x.BucketID); isKept {
 		earliest, latest := restorableTimes(history, x.config.Now())
 		recovery = object{
 			"PointInTimeRecoveryStatus":  "ENABLED",
@@ -169,11 +169,14 @@ func (x *operationCall) planRestore(source *table, seconds *float64) (schema.Res
 	if source.IsRestoring() {
 		return schema.Restore{}, newError(tableInUse, api.CodeConflict, "%s", x.whyIncomplete(source))
 	}
-	history, isKept := x.config.Buckets.Histories()[source.bucketID]
+	history, isKept := x.config.Buckets.KeptHistory(source.bucketID)
 	if !isKept {
 		return schema.Restore{}, newError(recoveryUnavailable, api.CodeInvalidArgument, "Point in time recovery is not enabled for table '%s': UpdateContinuousBackups enables it for later changes", source.name)
 	}
 	earliest, latest := restorableTimes(history, x.config.Now())
+	if earliest.Sub(x.config.Now()) > time.Minute {
+		return schema.Restore{}, newError(recoveryUnavailable, api.CodeInvalidArgument, "The history of table '%s' begins only at %s, because the clocks were ahead: restore a backup instead", source.name, earliest.Format(time.RFC3339))
+	}
 	at := latest
 	if seconds != nil {
 		at = time.UnixMicro(int64(math.Round(*seconds * 1e6))).UTC() // an overflow gives a time far outside the history

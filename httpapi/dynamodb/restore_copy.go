@@ -35,7 +35,7 @@ var errRestoreEnded = errors.New("the restore has ended")
 
 // restoreSource returns the ID of the bucket from which a table is restored, or why it can never be completed.
 func restoreSource(buckets Buckets, restore *schema.Restore, now time.Time) (string, error) {
-	history, isKept := buckets.Histories()[restore.History]
+	history, isKept := buckets.KeptHistory(restore.History)
 	if !isKept || uint64(restore.At.UnixNano()) < history.WindowStart(now) {
 		return "", fmt.Errorf("it has lost access to the history of table %s at %s: delete the new table, and restore again", restore.Source, restore.At.Format(time.RFC3339))
 	}

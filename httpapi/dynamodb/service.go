@@ -28,7 +28,7 @@ type Coordinator interface {
 type Buckets interface {
 	Resolve(name string) (id string, settings request.Bucket)
 	All() map[string]request.Bucket
-	Histories() map[string]ring.History
+	KeptHistory(id string) (history ring.History, isKept bool)
 	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
 	Drop(ctx context.Context, name string, check func(current request.Bucket) error) error
 }

@@ -51,6 +51,7 @@ type Buckets interface {
 	Resolve(name string) (id string, settings request.Bucket)
 	All() map[string]request.Bucket
 	Histories() map[string]ring.History
+	KeptHistory(id string) (history ring.History, isKept bool)
 	RestoreHistory(ctx context.Context, name string, id, since uint64) error
 	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
 	Reset(ctx context.Context, name string, check func(current request.Bucket) error) error

@@ -30,7 +30,8 @@ func startsHistory(old, wanted request.Bucket) bool {
 }
 
 // historyAfter returns the HistoryState of an entry that replaces old in the settings with the given version.
-func historyAfter(old, next Entry, version uint64, now time.Time) HistoryState {
+func (r *Registry) historyAfter(old, next Entry, version uint64) HistoryState {
+	now := r.config.Now()
 	switch {
 	case next.Settings.KeepHistory == 0:
 		return HistoryState{}
@@ -38,7 +39,7 @@ func historyAfter(old, next Entry, version uint64, now time.Time) HistoryState {
 		return HistoryState{Generation: version, Since: uint64(now.UnixNano())}
 	case next.Settings.KeepHistory > old.Settings.KeepHistory:
 		// This ends a restore, because some of its entries may have been trimmed.
-		return HistoryState{Generation: old.History.Generation, Since: old.history("").WindowStart(now)}
+		return HistoryState{Generation: old.History.Generation, Since: r.withoutTrimmed(old.history("")).WindowStart(now)}
 	case next.History.Generation != 0:
 		return next.History
 	}
@@ -133,3 +134,15 @@ func (s *snapshot) derivedByID(id string) (Entry, ring.GenerationState) {
 // Histories returns the histories, each by the ID of its bucket and by that of its history bucket. The caller must
 // not modify the map.
 func (r *Registry) Histories() map[string]ring.History { return r.current().histories }
+
+// KeptHistory returns an element of Histories for readers, who need to know from when it is complete.
+func (r *Registry) KeptHistory(id string) (history ring.History, isKept bool) {
+	history, isKept = r.Histories()[id]
+	return r.withoutTrimmed(history), isKept
+}
+
+// withoutTrimmed moves Since past what has been trimmed, which is more than Keep suggests if most clocks were ahead.
+func (r *Registry) withoutTrimmed(history ring.History) ring.History {
+	history.Since = history.WindowStart(time.Unix(0, int64(r.config.LatestCollected())))
+	return history
+}
