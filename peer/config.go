@@ -38,6 +38,9 @@ type Handler interface {
 	// the journal. The handler may keep the slice.
 	WriteAll(from ring.NodeID, writes []message.Write)
 
+	// MayLoadLargeObject guesses whether even a small write to a key would take long. It is called on a worker.
+	MayLoadLargeObject(key ring.Key) bool
+
 	// Call serves all other ops. It may block until ctx ends, and may keep the payload, except that
 	// of OpWriteBatch. For OpReadBatch and OpList, it must reserve the objects that it reads in
 	// budget.GrantOf(ctx).

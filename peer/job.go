@@ -22,6 +22,7 @@ type job struct {
 	payload    []byte
 	buffer     []byte                     // holds a payload that the handler does not keep
 	memory     budget.Grant               // of Config.Memory, for the payload
+	isMoved    bool                       // to queueLargeKeys
 	unfinished atomic.Bool                // no response has been sent yet
 	done       func(more bool, err error) // j.writeDone, bound once to avoid an allocation per write
 
@@ -75,6 +76,26 @@ func (j *job) rejectIfLate() bool {
 	return false
 }
 
+// moveIfSlow passes a small write to queueLargeKeys if its key has a large object, and reports whether it did.
+// Such writes would otherwise take all workers, and delay the others of their group.
+func (j *job) moveIfSlow() bool {
+	s := j.server
+	if j.op != OpWrite || j.isMoved || len(j.payload) > LargePayload || !s.config.Handler.MayLoadLargeObject(j.key) {
+		return false
+	}
+	j.isMoved = true
+	j.group = nil
+	if !s.pools[queueLargeKeys].trySubmit(j) {
+		j.rejectAsOverloaded(false)
+	}
+	return true
+}
+
+// rejectAsOverloaded finishes a job for which its queue has no room.
+func (j *job) rejectAsOverloaded(deferFlush bool) {
+	j.finish(func() { j.conn.respondError(j.header, newRejectionError(codeOverloaded, textQueueFull), deferFlush) })
+}
+
 // run serves the request, or the group of writes, on a worker.
 func (j *job) run() {
 	c := j.conn
@@ -83,7 +104,7 @@ func (j *job) run() {
 		s.runWrites(c.from, j.group)
 		return
 	}
-	if j.rejectIfLate() {
+	if j.rejectIfLate() || j.moveIfSlow() {
 		return
 	}
 
@@ -126,7 +147,7 @@ func (j *job) takeMemory() *budget.Grant {
 func (s *Server) runWrites(from ring.NodeID, group []*job) {
 	writes := make([]message.Write, 0, len(group))
 	for _, j := range group {
-		if j.rejectIfLate() {
+		if j.rejectIfLate() || j.moveIfSlow() {
 			continue
 		}
 		writes = append(writes, message.Write{

@@ -70,6 +70,8 @@ func (h *handler) WriteAll(from ring.NodeID, writes []message.Write) {
 	}
 }
 
+func (h *handler) MayLoadLargeObject(key ring.Key) bool { return key.Bucket == "large" }
+
 func (h *handler) Call(ctx context.Context, from ring.NodeID, layout uint64, op Op, payload []byte) ([]byte, error) {
 	if h.call == nil {
 		return nil, nil

@@ -10,6 +10,7 @@ import (
 const (
 	queueReads      = iota // reads that wait for the disk
 	queueWrites            // writes that wait for the journal
+	queueLargeKeys         // small writes that may load a large value; fed by queueWrites, so it must close later
 	queueCoordinate        // requests that wait for other nodes
 	queueLocks             // locks, which may wait for other transactions
 	queueFinishTxn         // decisions and releases, for which the two previous queues may be waiting

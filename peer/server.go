@@ -32,6 +32,9 @@ const (
 	// lockWorkers exceeds the number of locks that package quorum lets wait, so that others still proceed.
 	lockWorkers = 1280
 
+	// largeKeyWorkers is small, because their work is bound by memory and CPU time.
+	largeKeyWorkers = 4
+
 	// The backoff after a failed accept.
 	minAcceptDelay = 5 * time.Millisecond
 	maxAcceptDelay = time.Second
@@ -100,6 +103,7 @@ func NewServer(config Config) (*Server, error) {
 	}
 	s.pools[queueReads] = newWorkerPool(config.Workers, config.Queue)
 	s.pools[queueWrites] = newWorkerPool(config.Workers, config.Queue)
+	s.pools[queueLargeKeys] = newWorkerPool(largeKeyWorkers, config.Queue)
 	s.pools[queueCoordinate] = newWorkerPool(config.CallWorkers+config.CallWorkers/4, config.CallWorkers) // 240 may wait for keys
 	s.pools[queueLocks] = newWorkerPool(lockWorkers, config.Queue)
 	s.pools[queueFinishTxn] = newWorkerPool(config.CallWorkers, config.Queue)

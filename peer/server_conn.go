@@ -246,8 +246,6 @@ func (c *serverConn) dispatch(j *job) {
 		rejected = []*job{j}
 	}
 	for _, j := range rejected {
-		j.finish(func() {
-			c.respondError(j.header, newRejectionError(codeOverloaded, textQueueFull), true)
-		})
+		j.rejectAsOverloaded(true)
 	}
 }

@@ -509,3 +509,24 @@ func TestCallGetsTheGrantOfItsPayload(t *testing.T) {
 		})
 	}
 }
+
+func TestWritesToLargeObjectsDelayNoOthers(t *testing.T) {
+	const duration = 200 * time.Millisecond
+	slow := &handler{write: func(_ ring.NodeID, _ uint64, key ring.Key, _ []byte, _, _ bool, done func(error)) {
+		if key.Bucket == "large" {
+			time.Sleep(duration)
+		}
+		done(nil)
+	}}
+	bubble(t, slow, func(c *Config) { c.Workers = 1 }, func(t *testing.T, _ *pipes, _ *Server, client *Client) {
+		ctx := within(t, time.Minute)
+		results := make(chan error, 2*maxGroupedWrites+1)
+		for range cap(results) { // these wait for the dial, and so form groups
+			client.Write(ctx, idB, 1, ring.NewKey("large", "k"), nil, false, false, func(_ bool, err error) { results <- err })
+		}
+		assert.NoError(t, write(within(t, duration/2), client, someKey, nil))
+		for range cap(results) {
+			assert.NoError(t, <-results)
+		}
+	})
+}

@@ -533,3 +533,5 @@ func (s *memStore) SectorDigests([]int, int) ([]api.SectorDigest, uint64, bool) 
 func (s *memStore) ReadLeaves(_ ring.ReplicaGroup, leaves []int, _ func(int, ring.Key, storage.ScannedObject, uint64) bool) ([]bool, error) {
 	return make([]bool, len(leaves)), nil
 }
+
+func (s *memStore) MayLoadLargeObject(ring.Key) bool { return false }

@@ -2,8 +2,10 @@ package storage
 
 import (
 	"context"
+	"time"
 
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/ring"
 )
 
 // A tiny request can make the store load large values: a new sibling, or a read by another node. Its caller cannot
@@ -48,4 +50,11 @@ func (d *database) reserveLookup(memory *budget.Grant, token uint64) {
 	if d.MayLoadLargeBlock(token) {
 		reserveObject(memory, largeBlockBytes)
 	}
+}
+
+// MayLoadLargeObject guesses whether a write to a key would load a large object, to keep its value or to update
+// indexes. Looking that up would slow every small write, so it is false unless a write has recently loaded one.
+func (o *Objects) MayLoadLargeObject(key ring.Key) bool {
+	last := o.lastLargeLoad.Load()
+	return last != nil && time.Since(*last) < time.Minute && o.ReadSize(key) >= largeObject
 }

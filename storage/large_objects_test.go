@@ -173,3 +173,20 @@ func TestLargeHintsAreLimited(t *testing.T) {
 		assert.GreaterOrEqual(t, s.hints.sizeToReserve(testKey(1)), largeObject, "any hint may be large until all are counted")
 	})
 }
+
+func TestLargeObjectsAreLookedUpOnlyAfterAWriteHasLoadedOne(t *testing.T) {
+	withUncachedStore(t, func(t *testing.T, s *Store) {
+		for _, key := range []int{1, 2} {
+			require.NoError(t, s.Merge(testKey(key), object(1, 1, strings.Repeat("x", largeObject))))
+		}
+		require.NoError(t, s.Merge(testKey(3), object(1, 1, "small")))
+		assert.False(t, s.MayLoadLargeObject(testKey(2)), "before any load")
+
+		require.NoError(t, s.Merge(testKey(1), object(2, 1, "a sibling")))
+		assert.True(t, s.MayLoadLargeObject(testKey(2)))
+		assert.False(t, s.MayLoadLargeObject(testKey(3)), "a small object")
+
+		time.Sleep(time.Minute)
+		assert.False(t, s.MayLoadLargeObject(testKey(2)), "a minute later")
+	})
+}

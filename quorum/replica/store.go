@@ -34,6 +34,9 @@ type Local interface {
 	// have less than 16 KiB. It may wait for the disk.
 	ReadSize(key ring.Key) int
 
+	// MayLoadLargeObject guesses whether even a small write to a key would take long. It may wait for the disk.
+	MayLoadLargeObject(key ring.Key) bool
+
 	// MergeWrite merges object into the stored object, and reports whether the store now holds more than
 	// object. Once it returns, the write survives a crash of the process. It survives a power loss
 	// only after Sync. The store does not retain the slice.

@@ -137,6 +137,7 @@ var plans = map[string]plan{
 			"TestBurst/160KB/index-values/combined",
 			"TestBurst/160KB/txn-write/combined",
 			"TestDegraded/1MiB/returning/get",
+			"TestDegraded/16MiB/missed/delete",
 			"TestWriters/mixed",
 		}},
 		{setup{memory: 512 << 20, cores: halfCore}, []string{
