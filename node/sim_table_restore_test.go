@@ -195,12 +195,12 @@ func TestStartOfHistoryKeepsTheItemsOfATable(t *testing.T) {
 	})
 }
 
-func TestTableIsNotRestoredFromAHistoryThatBeginsInTheFuture(t *testing.T) {
+func TestTableIsNotRestoredToTheLatestTimeAfterClocksWereAhead(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
 		a.onTableOK("n1", "CreateTable", modelTable)
 		a.onTableOK("n1", "UpdateContinuousBackups", enableRecovery)
 		a.onTableOK("n1", "PutItem", taggedItem(1, "good"))
-		a.do("clock n1 +8760h", "clock n2 +8760h", "wait 1m", "heal", "wait 5s")
+		a.do("clock n1 +8h", "clock n2 +8h", "wait 1m", "heal", "wait 5s")
 		response := a.dynamoDB("n3", "RestoreTableToPointInTime", `"SourceTableName":"items","TargetTableName":"copy","UseLatestRestorableTime":true`)
 		assert.Contains(t, response.Body, "PointInTimeRecoveryUnavailableException")
 	})

@@ -80,7 +80,8 @@ func (j *job) rejectIfLate() bool {
 // Such writes would otherwise take all workers, and delay the others of their group.
 func (j *job) moveIfSlow() bool {
 	s := j.server
-	if j.op != OpWrite || j.isMoved || len(j.payload) > LargePayload || !s.config.Handler.MayLoadLargeObject(j.key) {
+	isSmallWrite := j.op == OpWrite && len(j.payload) > 0 && len(j.payload) <= LargePayload // an empty one only syncs
+	if !isSmallWrite || j.isMoved || !s.config.Handler.MayLoadLargeObject(j.key) {
 		return false
 	}
 	j.isMoved = true

@@ -522,7 +522,7 @@ func TestWritesToLargeObjectsDelayNoOthers(t *testing.T) {
 		ctx := within(t, time.Minute)
 		results := make(chan error, 2*maxGroupedWrites+1)
 		for range cap(results) { // these wait for the dial, and so form groups
-			client.Write(ctx, idB, 1, ring.NewKey("large", "k"), nil, false, false, func(_ bool, err error) { results <- err })
+			client.Write(ctx, idB, 1, ring.NewKey("large", "k"), []byte("x"), false, false, func(_ bool, err error) { results <- err })
 		}
 		assert.NoError(t, write(within(t, duration/2), client, someKey, nil))
 		for range cap(results) {

@@ -34,6 +34,9 @@ type History struct {
 	Since  uint64        // see bucket.HistoryState
 
 	Restoring uint64 // likewise
+
+	// Collected is set only by bucket.Registry.KeptHistory. New writes get later timestamps, even if it is in the future.
+	Collected uint64
 }
 
 // WindowStart returns the earliest time for which the history is complete, in nanoseconds since 1970.

@@ -174,8 +174,8 @@ func (x *operationCall) planRestore(source *table, seconds *float64) (schema.Res
 		return schema.Restore{}, newError(recoveryUnavailable, api.CodeInvalidArgument, "Point in time recovery is not enabled for table '%s': UpdateContinuousBackups enables it for later changes", source.name)
 	}
 	earliest, latest := restorableTimes(history, x.config.Now())
-	if earliest.Sub(x.config.Now()) > time.Minute {
-		return schema.Restore{}, newError(recoveryUnavailable, api.CodeInvalidArgument, "The history of table '%s' begins only at %s, because the clocks were ahead: restore a backup instead", source.name, earliest.Format(time.RFC3339))
+	if collected := time.Unix(0, int64(history.Collected)).UTC(); seconds == nil && collected.Sub(x.config.Now()) > time.Minute {
+		return schema.Restore{}, newError(recoveryUnavailable, api.CodeInvalidArgument, "The clocks were ahead, so a restore to the latest time would miss writes until %s: give a RestoreDateTime before that accident, or restore a backup", collected.Format(time.RFC3339))
 	}
 	at := latest
 	if seconds != nil {

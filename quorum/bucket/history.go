@@ -143,6 +143,7 @@ func (r *Registry) KeptHistory(id string) (history ring.History, isKept bool) {
 
 // withoutTrimmed moves Since past what has been trimmed, which is more than Keep suggests if most clocks were ahead.
 func (r *Registry) withoutTrimmed(history ring.History) ring.History {
-	history.Since = history.WindowStart(time.Unix(0, int64(r.config.LatestCollected())))
+	history.Collected = r.config.LatestCollected()
+	history.Since = history.WindowStart(time.Unix(0, int64(history.Collected)))
 	return history
 }
