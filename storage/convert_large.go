@@ -118,7 +118,7 @@ func (d *database) splitRecord(key ring.Key, dbKey []byte) error {
 	}
 
 	var batch leveldb.Batch
-	resetBatch(&batch, stored.batchBytes(len(value)))
+	resetBatch(&batch, stored.batchBytes(len(value), nil))
 	defer recycleBatch(&batch)
 	stored.replace(&batch, value, stored.outline, stored.planParts(stored.outline))
 	return d.write(&batch)

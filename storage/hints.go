@@ -150,7 +150,7 @@ func (h *HintStore) put(target ring.NodeID, key ring.Key, content func(created i
 	}
 
 	var batch leveldb.Batch
-	resetBatch(&batch, old.batchBytes(len(newHint)))
+	resetBatch(&batch, old.batchBytes(len(newHint), nil))
 	defer recycleBatch(&batch)
 	old.replace(&batch, newHint, merged, old.planParts(merged))
 	if incoming != nil { // the hint may be the only trace of the key, and is deleted on delivery

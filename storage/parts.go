@@ -242,8 +242,13 @@ func splitRecord(dbKey, whole []byte, object vclock.Object, values []record.Valu
 	})
 }
 
-// batchBytes returns about how many bytes replace adds to a batch for a record of the given size.
-func (s *storedObject) batchBytes(size int) int {
+// batchBytes returns about how many bytes replace adds to a batch for a record of the given size and its values.
+func (s *storedObject) batchBytes(size int, values []record.ValueRef) int {
 	parts := (size + s.Size) / record.PartSize
+	for _, ref := range values {
+		if slices.ContainsFunc(s.Values, func(stored record.ValueRef) bool { return stored.ID == ref.ID }) {
+			size -= ref.Size
+		}
+	}
 	return size + (parts+4)*(len(s.dbKey)+32)
 }
