@@ -24,8 +24,8 @@ type Buckets interface {
 	ReplicaCounts(layout *ring.Layout) (highest int, used []int)
 }
 
-// Config configures a Repairer. OnRollback, Absences, the intervals and the No… switches are
-// optional. All other fields are required.
+// Config configures a Repairer. OnRollback, Absences, SendMemory, the intervals and the No… switches
+// are optional. All other fields are required.
 type Config struct {
 	Store      Store
 	RPC        *rpc.Mux // New registers its handlers here
@@ -61,6 +61,8 @@ type Config struct {
 	Now      func() time.Time         // cluster time, for hybrid timestamps
 	Throttle pacing.Throttle          // makes all background work yield to client requests
 
+	SendMemory int64 // bytes for the large objects that are being sent; default 128 MiB
+
 	Interval      time.Duration // between exchanges with the same peer; default 10 s
 	ScrubInterval time.Duration // period in which all data is scrubbed once; default 24 h
 	GCInterval    time.Duration // between garbage collection rounds of a partition; default 30 s
@@ -72,6 +74,7 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	c.SendMemory = cmp.Or(c.SendMemory, 128<<20)
 	c.Interval = cmp.Or(c.Interval, 10*time.Second)
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, 24*time.Hour)
 	c.GCInterval = cmp.Or(c.GCInterval, 30*time.Second)

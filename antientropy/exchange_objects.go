@@ -229,31 +229,42 @@ func (x *exchange) mergeReceived(local *leafRange, objects []message.Object) (ma
 // into local.objects, and peerDigests is the result of mergeReceived.
 func (x *exchange) queueWanted(local *leafRange, wanted []int, peerDigests map[ring.Key]uint64) error {
 	for _, i := range wanted {
-		key := local.objects[i].key
-		object, digest, err := x.config.Store.Get(key)
-		if err != nil {
-			x.failGroup(local.groupIndex, "read on %s: %v", x.config.NodeName(x.self), err)
-			continue
-		}
-		if object == nil {
-			continue // garbage collected since the leaf was read
-		}
-		if peerDigest, ok := peerDigests[key]; ok && peerDigest == digest {
-			continue // the peer's state was newer, and has just replaced the local one
-		}
-
-		err = x.queuePush(pushEntry{
-			n:          x.groups[local.groupIndex].N,
-			key:        key,
-			object:     object,
-			digest:     digest,
-			groupIndex: local.groupIndex,
-		})
-		if err != nil {
+		if err := x.queueCurrentState(local.objects[i].key, local.groupIndex, peerDigests); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// queueCurrentState is queueWanted for one key. It sends a large object at once.
+func (x *exchange) queueCurrentState(key ring.Key, groupIndex int, peerDigests map[ring.Key]uint64) error {
+	size := x.config.Store.ReadSize(key)
+	release, err := x.sendMemory.reserve(x.ctx, size)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if size >= maxMessageBytes {
+		x.resumeWork()
+	}
+
+	object, digest, err := x.config.Store.Get(key)
+	if err != nil {
+		x.failGroup(groupIndex, "read on %s: %v", x.config.NodeName(x.self), err)
+		return nil
+	}
+	if object == nil {
+		return nil // garbage collected since the leaf was read
+	}
+	if peerDigest, ok := peerDigests[key]; ok && peerDigest == digest {
+		return nil // the peer's state was newer, and has just replaced the local one
+	}
+
+	err = x.queuePush(pushEntry{n: x.groups[groupIndex].N, key: key, object: object, digest: digest, groupIndex: groupIndex})
+	if err != nil || size < maxMessageBytes {
+		return err
+	}
+	return x.sendPush()
 }
 
 // queuePush adds an object to the next push request.

@@ -36,6 +36,8 @@ type Repairer struct {
 	// handlerSlots is a semaphore with one entry per exchange request that is being handled.
 	handlerSlots chan struct{}
 
+	sendMemory sendMemory
+
 	// sequence is a logical clock. It tells whether an exchange began before or after an event such
 	// as a loss of data.
 	sequence atomic.Uint64
@@ -57,6 +59,7 @@ func New(config Config) *Repairer {
 		peerSyncs:    newPeerSyncs(),
 		scrub:        newScrubber(),
 		handlerSlots: make(chan struct{}, maxConcurrentRequests),
+		sendMemory:   newSendMemory(config.SendMemory),
 	}
 	r.recovery = newRecovery(&r.config, &r.sequence, &r.schedule, &r.peerSyncs)
 	r.catchUp = newCatchUp(&r.config, &r.sequence, &r.schedule)
@@ -70,6 +73,7 @@ func New(config Config) *Repairer {
 		Logger:             config.Logger,
 		Throttle:           config.Throttle,
 		Sync:               r.fsync,
+		Reserve:            r.sendMemory.reserve,
 		MustOffer:          r.mustOfferHints,
 		Offer:              r.offerHints,
 		OnAlreadyCollected: func() { r.counters.alreadyCollected.Add(1) },

@@ -19,6 +19,9 @@ type Store interface {
 	// Get returns the object of a key, or nil if there is none.
 	Get(key ring.Key) (object []byte, digest uint64, err error)
 
+	// ReadSize returns the size of an object without reading its large values, or perhaps 0 if it has none.
+	ReadSize(key ring.Key) int
+
 	// Sync calls done once all writes that returned before the call are on disk. done must not block.
 	Sync(done func(error))
 

@@ -48,6 +48,10 @@ func autoCacheSize(memory int64) int64 {
 // memtableSize returns the size of each of the store's three memtables.
 func memtableSize(memory int64) int { return int(min(memory/32, 32*mebibyte)) }
 
+// repairSendMemory returns the limit for the large objects that background repair sends. It is outside the stages, so
+// that clients cannot hold it.
+func repairSendMemory(memory int64) int64 { return memory / 8 }
+
 // newStages returns the stages of a node. They get half of what the cache, the memtables and the node's own
 // state leave. The other half is for overdrafts, uncounted small requests and garbage.
 func newStages(memory, cache int64) budget.Stages {

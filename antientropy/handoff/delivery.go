@@ -53,6 +53,9 @@ type Config struct {
 	Throttle pacing.Throttle                 // makes sending and receiving yield to client requests
 	Sync     func(ctx context.Context) error // waits until all earlier merges are on disk
 
+	// Reserve waits until a batch of this many bytes may be sent.
+	Reserve func(ctx context.Context, bytes int) (release func(), err error)
+
 	// MustOffer reports whether all hints must be delivered through Offer, because
 	// the recipient could mistake their versions for garbage collected ones.
 	MustOffer func() (bool, error)

@@ -145,6 +145,35 @@ func TestHintsDelivered(t *testing.T) {
 
 // The target crashes during delivery, responses are lost, and requests are duplicated. No hint is
 // deleted before its object has arrived.
+func TestHintsWaitForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		room := make(chan struct{})
+		held := 0
+		p := newTestCluster(t, 3, func(c *Config) {
+			c.Reserve = func(_ context.Context, bytes int) (func(), error) {
+				<-room
+				held += bytes
+				return func() { held -= bytes }, nil
+			}
+		})
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		a.own(b, p.ownedBy(10, a, b))
+		p.meddle = func(envelope) fault {
+			assert.Positive(t, held, "while a batch is sent")
+			return fault{}
+		}
+		a.running(t)
+		time.Sleep(time.Minute)
+		assert.EqualValues(t, 10, a.left(), "without memory")
+
+		close(room)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		assert.Zero(t, a.left())
+		assert.Zero(t, held)
+	})
+}
+
 func TestHintsTargetDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestCluster(t, 3, nil)

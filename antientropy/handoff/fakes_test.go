@@ -76,6 +76,7 @@ func newTestCluster(t testing.TB, n int, change func(*Config)) *testCluster {
 			NodeName: func(id ring.NodeID) string { return "n" + string(id[31:]) },
 			Throttle: pacing.Throttle{Pressure: func() float64 { return 1 }},
 			Logger:   slog.New(slog.DiscardHandler),
+			Reserve:  func(context.Context, int) (func(), error) { return func() {}, nil },
 		}
 		if change != nil {
 			change(&config)

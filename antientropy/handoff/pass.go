@@ -257,11 +257,18 @@ func (p *deliveryPass) targetIsLosingKey(key ring.Key) bool {
 // pass should continue at all.
 func (p *deliveryPass) deliverBatch(ctx context.Context, hints []*hint) (pause time.Duration, proceed bool) {
 	byRecipient := make(map[ring.NodeID][]*hint)
+	size := 0
 	for _, h := range hints {
+		size += len(h.Data)
 		for _, id := range h.recipients {
 			byRecipient[id] = append(byRecipient[id], h)
 		}
 	}
+	release, err := p.config.Reserve(ctx, size)
+	if err != nil {
+		return 0, false // ctx has ended
+	}
+	defer release()
 
 	proceed = true
 	for _, id := range slices.Sorted(maps.Keys(byRecipient)) {

@@ -138,6 +138,7 @@ var plans = map[string]plan{
 			"TestBurst/160KB/txn-write/combined",
 			"TestDegraded/1MiB/returning/get",
 			"TestDegraded/16MiB/missed/delete",
+			"TestDegraded/16MiB/converging/delete",
 			"TestWriters/mixed",
 		}},
 		{setup{memory: 512 << 20, cores: halfCore}, []string{

@@ -138,6 +138,13 @@ func (s *Store) Get(key ring.Key) ([]byte, uint64, error) {
 	return nil, 0, nil
 }
 
+// ReadSize returns the size of a stored object.
+func (s *Store) ReadSize(key ring.Key) int {
+	s.Lock()
+	defer s.Unlock()
+	return len(s.Objects[key])
+}
+
 // Merge merges an object into the stored one, except for versions that were garbage collected.
 func (s *Store) Merge(key ring.Key, object []byte) error {
 	s.Merges.Add(1)
