@@ -450,6 +450,11 @@ func (registry) RestoreHistory(context.Context, string, uint64, uint64) error { 
 
 func (registry) Histories() map[string]ring.History { return nil }
 
+func (r registry) KeptHistory(id string) (ring.History, bool) {
+	history, isKept := r.Histories()[id]
+	return history, isKept
+}
+
 func (s registry) All() map[string]request.Bucket {
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
